@@ -27,6 +27,7 @@ const IDLE_SHARES_MAX: usize = 1000;
 #[derive(Clone)]
 pub struct WorkPool {
     queue: FairQueue,
+    running: Gauge,
     /// Each running turn holds a read lock.
     turns: Arc<RwLock<()>>,
     memory: MemoryPool,
@@ -43,22 +44,34 @@ impl Wake for Wakeup {
     }
 }
 
+fn queue_for_all_cores(running: &Gauge) -> FairQueue {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    FairQueue::new(
+        QueueLimits { running_max: cores, spare: 2 * cores, queue_max: usize::MAX },
+        running.clone(),
+    )
+}
+
 impl WorkPool {
     /// Creates a pool with one turn per core. `memory` is the node's pool for requests.
     pub fn new(memory: MemoryPool, registry: &mut Registry) -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let limits = QueueLimits { running_max: cores, spare: 2 * cores, queue_max: usize::MAX };
         let running = Gauge::default();
         let help = "Threads that are parsing requests, evaluating rules or expanding templates";
         registry.register("saturn_work_threads_busy", help, running.clone());
-        Self { queue: FairQueue::new(limits, running), turns: Arc::default(), memory, shares: Arc::default() }
+        Self {
+            queue: queue_for_all_cores(&running),
+            running,
+            turns: Arc::default(),
+            memory,
+            shares: Arc::default(),
+        }
     }
 
-    /// Returns a pool with the same threads whose budgets use another handle of the node's memory, and have
-    /// their own shares of it. Requests then cannot take the memory that a tenant's alerts need.
+    /// Returns a pool with its own turns, whose budgets use another handle of the node's memory and have their own
+    /// shares of it. Requests then cannot take the time or the memory that a tenant's alerts need.
     #[must_use]
-    pub fn with_memory(&self, memory: MemoryPool) -> Self {
-        Self { memory, shares: Arc::default(), ..self.clone() }
+    pub fn separate(&self, memory: MemoryPool) -> Self {
+        Self { queue: queue_for_all_cores(&self.running), memory, shares: Arc::default(), ..self.clone() }
     }
 
     /// The tenant's share of the memory for requests.
@@ -163,7 +176,7 @@ mod tests {
             context.waker().wake_by_ref();
             Poll::<()>::Pending
         });
-        let derived = pool.with_memory(MemoryPool::unlimited());
+        let derived = pool.separate(MemoryPool::unlimited());
         tokio::spawn(async move { derived.run(&TenantId::new("a").unwrap(), work).await });
         assert_eq!(received.recv().await, Some("started"));
         pool.stop().await;

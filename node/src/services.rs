@@ -88,7 +88,7 @@ impl NodeServices {
         let paths = DataPaths {
             view: Arc::clone(queries.global_view()),
             ingest: ingest.clone(),
-            pool: pool.with_memory(context.memory.clone()),
+            pool: pool.separate(context.memory.clone()),
             limiter: Arc::clone(&limiter),
         };
         let alerting = Arc::new(Alerting::new(context.clone(), config.alerting.clone(), paths, registry)?);

@@ -1,5 +1,5 @@
 //! Query admission: one fair queue limits concurrent reads, and a second one runs queries one at a time after
-//! they ran out of memory.
+//! they ran out of memory. Rules and other critical requests have their own queues, so they never wait for dashboards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub struct QueryContext {
     pub merged_into: Option<TenantId>,
     /// The limits that apply to these tenants.
     pub limits: Limits,
-    /// Whether the request goes ahead of other queued requests.
+    /// Whether the request uses the capacity of rules.
     pub is_critical: bool,
     /// The caller's name, for the query log.
     pub caller: String,
@@ -85,6 +85,12 @@ fn blocked_queries(tenant: &saturn_replication::Tenant) -> Option<Arc<[BlockedQu
 
 /// The queues of read requests.
 pub(crate) struct Admission {
+    ordinary: Queues,
+    critical: Queues,
+}
+
+/// The queues of one kind of request.
+struct Queues {
     queue: FairQueue,
     /// Queue for queries that ran out of memory while other queries were running.
     heavy: FairQueue,
@@ -103,35 +109,49 @@ pub struct QueryPermit {
 impl Admission {
     /// Creates the queues. The gauge `running` counts admitted requests.
     pub(crate) fn new(limits: QueueLimits, running: Gauge, memory: MemoryPool) -> Self {
-        let heavy = FairQueue::new(QueueLimits { running_max: 1, spare: 0, ..limits }, Gauge::default());
-        let pushdowns = FairQueue::new(limits, Gauge::default());
-        Self { queue: FairQueue::new(limits, running), heavy, pushdowns, memory }
+        let queues = |memory| Queues {
+            queue: FairQueue::new(limits, running.clone()),
+            heavy: FairQueue::new(QueueLimits { running_max: 1, spare: 0, ..limits }, Gauge::default()),
+            pushdowns: FairQueue::new(limits, Gauge::default()),
+            memory,
+        };
+        Self { critical: queues(memory.for_request(true)), ordinary: queues(memory) }
+    }
+
+    fn queues(&self, context: &QueryContext) -> &Queues {
+        if context.is_critical { &self.critical } else { &self.ordinary }
     }
 
     /// Waits until the request may run.
     pub(crate) async fn admit(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
-        Ok(QueryPermit { _permit: self.queue.acquire(requester(context)).await?, _heavy: None })
+        Ok(QueryPermit {
+            _permit: self.queues(context).queue.acquire(requester(context)).await?,
+            _heavy: None,
+        })
     }
 
     /// Waits until a scan for another node may run.
     pub(crate) async fn admit_pushdown(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
-        Ok(QueryPermit { _permit: self.pushdowns.acquire(requester(context)).await?, _heavy: None })
+        let permit = self.queues(context).pushdowns.acquire(requester(context)).await?;
+        Ok(QueryPermit { _permit: permit, _heavy: None })
     }
 
     /// Admits a request that ran out of memory: waits until no other such request runs and half of the memory
     /// is free.
     pub(crate) async fn admit_heavy(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
-        let heavy = self.heavy.acquire(requester(context)).await?;
-        while self.memory.reserved() > self.memory.bytes_max() / 2 {
+        let Queues { queue, heavy, memory, .. } = self.queues(context);
+        let heavy = heavy.acquire(requester(context)).await?;
+        while memory.reserved() > memory.bytes_max() / 2 {
             tokio::time::sleep(MEMORY_POLL_INTERVAL).await;
         }
-        Ok(QueryPermit { _permit: self.queue.acquire(requester(context)).await?, _heavy: Some(heavy) })
+        Ok(QueryPermit { _permit: queue.acquire(requester(context)).await?, _heavy: Some(heavy) })
     }
 }
 
 fn requester(context: &QueryContext) -> Requester {
     let tenant = context.tenants.first().expect("somebody's data is asked for").clone();
-    Requester { tenant, is_critical: context.is_critical, running_max: context.limits.queries_running_max }
+    // Within a queue, all requests are equal.
+    Requester { tenant, is_critical: false, running_max: context.limits.queries_running_max }
 }
 
 impl From<QueueFull> for QueryError {
@@ -176,6 +196,19 @@ mod tests {
         assert!(matches!(first, Ok(Ok(_))) && admit().await.is_err());
         drop(first);
         assert!(matches!(admit().await, Ok(Ok(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rules_do_not_wait_for_dashboards() {
+        let admission = admission(1, 0, &MemoryPool::unlimited());
+        let dashboard = context("a");
+        let _query = admission.admit(&dashboard).await.expect("the queue is empty");
+        let _scan = admission.admit_pushdown(&dashboard).await.expect("the queue is empty");
+        assert!(matches!(admission.admit(&dashboard).await, Err(QueryError::Overloaded { .. })));
+
+        let rule = QueryContext { is_critical: true, ..context("a") };
+        assert!(admission.admit(&rule).await.is_ok());
+        assert!(admission.admit_pushdown(&rule).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]

@@ -67,7 +67,8 @@ impl<S: SeriesSource> Frontend<S> {
         expr: &Expr,
         params: &EvalParams,
     ) -> bool {
-        let (taken, max) = (self.memory.reserved(), self.memory.bytes_max());
+        let taken = self.memory.reserved();
+        let max = self.memory.for_request(request.context.is_critical).bytes_max();
         if taken <= max / UNCHECKED_MEMORY_DIVISOR {
             return false;
         }

@@ -145,7 +145,8 @@ impl QuorumSource {
             let mut owners = owners_of(job, assignment);
             let mut gaps = Gaps::default();
 
-            let budget = Arc::new(SampleBudget::new(0, job.bytes_max, &self.resources.memory));
+            let memory = self.resources.memory.for_request(job.is_critical);
+            let budget = Arc::new(SampleBudget::new(0, job.bytes_max, &memory));
             if locates {
                 let bounds = ListBounds { limit: job.series_max, budget: &budget };
                 let shards = tenant.read_shards.ids();

@@ -53,7 +53,7 @@ impl<S: SeriesSource> Frontend<S> {
             .unwrap_or(usize::MAX);
 
         let expr = Arc::clone(&query.expr);
-        let memory = self.memory.clone();
+        let memory = self.memory.for_request(query.request.context.is_critical);
         let planning =
             evaluate(text, text.len().saturating_pow(2), move |_| Execution::new(expr, params, memory));
         let mut execution = planning.await?;

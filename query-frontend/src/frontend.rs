@@ -338,7 +338,7 @@ impl<S: SeriesSource> Frontend<S> {
             evaluation: admitted.elapsed().saturating_sub(scanning),
             total: begin.elapsed(),
         };
-        let memory = self.memory.reserve(bytes)?;
+        let memory = self.memory.for_request(request.context.is_critical).reserve(bytes)?;
         Ok(QueryResponse { value, warnings, infos, missing, timings, samples, memory })
     }
 
@@ -436,6 +436,7 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     params.raw_since = TimestampMs(i64::try_from(now_ms).unwrap_or(i64::MAX).saturating_sub(RAW_AGE_MIN_MS));
     params.lookback_ms = request.lookback_ms.unwrap_or(request.context.limits.lookback_ms());
+    params.default_subquery_step_ms = request.context.limits.evaluation_interval_ms();
     Ok(params)
 }
 
@@ -493,7 +494,9 @@ mod tests {
         };
         let team = Matcher::new("team", MatchOp::Equal, "a").expect("valid");
         let filters = LabelFilters::default().and_any(&[vec![team]]).expect("one alternative");
+        let limits = Limits { evaluation_interval: Duration::from_secs(60), ..Limits::default() };
         for other in [
+            QueryRequest { context: QueryContext { limits, ..request.context.clone() }, ..request.clone() },
             QueryRequest { resolution: ReadResolution::Raw, ..request.clone() },
             QueryRequest { filters, ..request.clone() },
             QueryRequest { lookback_ms: Some(1), ..request.clone() },

@@ -129,7 +129,7 @@ impl GlobalView {
         let results = PartResults(series.into_iter().map(Into::into).collect());
         let (preparation, _permit) = (began.elapsed(), self.frontend.admit(&request.context).await?);
         let (admitted, first_step) = (began.elapsed(), params.start.0);
-        let memory = self.frontend.memory.clone();
+        let memory = self.frontend.memory.for_request(request.context.is_critical);
         let evaluating = evaluate(&request.text, usize::MAX, move |cancelled| {
             let _budget = budget;
             work::temporarily(|| Execution::new(rest, params, memory)?.run_on(&results, cancelled))
@@ -146,7 +146,8 @@ impl GlobalView {
         let total = began.elapsed();
         let timings =
             QueryTimings { queue: admitted - preparation, preparation, evaluation: total - admitted, total };
-        let memory = self.frontend.memory.reserve(bytes_of(&value))?;
+        let memory =
+            self.frontend.memory.for_request(request.context.is_critical).reserve(bytes_of(&value))?;
         Ok(QueryResponse { value, warnings, infos, missing, timings, samples, memory })
     }
 

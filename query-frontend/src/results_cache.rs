@@ -55,6 +55,7 @@ pub(crate) struct CacheKey {
     /// Offset of the steps from the multiples of `step_ms`.
     pub(crate) phase_ms: i64,
     pub(crate) lookback_ms: i64,
+    pub(crate) subquery_step_ms: i64,
 }
 
 /// A cached result, and the position at which its samples were read.

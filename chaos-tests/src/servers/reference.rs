@@ -241,7 +241,7 @@ pub fn external_binary(name: &str, package: &str) -> Result<PathBuf> {
 fn config_text(options: &PrometheusOptions, own_address: &str) -> String {
     let interval = options.scrape_interval.as_millis();
     let mut text = format!(
-        "global:\n  scrape_interval: {interval}ms\n  scrape_timeout: {}ms\n  evaluation_interval: 1m\n  \
+        "global:\n  scrape_interval: {interval}ms\n  scrape_timeout: {}ms\n  evaluation_interval: 15s\n  \
          external_labels: {}\nscrape_configs:\n",
         interval * 9 / 10,
         serde_json::json!(options.external_labels)

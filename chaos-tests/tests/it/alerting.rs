@@ -5,6 +5,7 @@ pub(crate) mod backfill;
 pub(crate) mod config_api;
 pub(crate) mod failover;
 pub(crate) mod http_settings;
+mod intervals;
 pub(crate) mod late_samples;
 pub(crate) mod latency;
 mod mock_services;

@@ -251,6 +251,11 @@ impl Cluster {
         changes: &TenantChanges,
     ) -> Result<(), ClusterError> {
         validate_settings(changes, &TENANT_SETTINGS)?;
+        for name in ["evaluation_interval", "alert_interval"] {
+            if changes.contains_key(name) {
+                self.require_version(saturn_ring::SAFE_DEFAULTS_VERSION, &format!("cannot set {name}"))?;
+            }
+        }
         if changes.contains_key("dedup_interval") || changes.contains_key("future_max") {
             let tenants = self.serving()?.handles.coordinator.tenants();
             check_dedup_intervals(&tenants.with_changes(tenant, changes))?;

@@ -10,7 +10,7 @@ use saturn_model::work::{CancelOnDrop, CancelToken};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 
-use crate::runtime::time_slices::TimeSlice;
+use crate::runtime::time_slices::{CRITICAL, ORDINARY, SharedSchedule, TimeSlice};
 
 /// With less work for a thread, waking it costs more than it saves.
 const TIME_PER_THREAD: Duration = Duration::from_micros(300);
@@ -20,6 +20,8 @@ const TIME_PER_THREAD: Duration = Duration::from_micros(300);
 pub enum Threads {
     /// As many as pay off, up to this number.
     UpTo(usize),
+    /// Like [`Threads::UpTo`], but they take turns only with those of other critical reads.
+    Critical(usize),
     /// This many from the start, because they mostly wait.
     Exactly(usize),
 }
@@ -90,9 +92,10 @@ pub async fn read_shared<T: Send + 'static, R: Send + 'static, E: Send + 'static
     threads: Threads,
     read: impl Fn(&WorkQueue<T>) -> Result<R, E> + Send + Sync + 'static,
 ) -> Result<Result<Vec<R>, E>, JoinError> {
-    let (at_once, threads_max) = match threads {
-        Threads::UpTo(most) => (1, most),
-        Threads::Exactly(count) => (count.min(items.len()), 0),
+    let (at_once, threads_max, schedule) = match threads {
+        Threads::UpTo(most) => (1, most, Some(&ORDINARY)),
+        Threads::Critical(most) => (1, most, Some(&CRITICAL)),
+        Threads::Exactly(count) => (count.min(items.len()), 0, None),
     };
     let cancel = CancelOnDrop::default();
     let (sender, mut outcomes) = mpsc::unbounded_channel();
@@ -100,7 +103,7 @@ pub async fn read_shared<T: Send + 'static, R: Send + 'static, E: Send + 'static
     let shared = Arc::new(SharedRead {
         items: Arc::new(Mutex::new(items.into_iter())),
         read: Box::new(read),
-        takes_turns: matches!(threads, Threads::UpTo(_)),
+        schedule,
         token: cancel.token(),
         outcomes: sender,
         started: Arc::clone(&started),
@@ -131,7 +134,7 @@ type ReadFn<T, R, E> = dyn Fn(&WorkQueue<T>) -> Result<R, E> + Send + Sync;
 struct SharedRead<T, R, E> {
     items: Arc<Mutex<std::vec::IntoIter<T>>>,
     read: Box<ReadFn<T, R, E>>,
-    takes_turns: bool,
+    schedule: Option<&'static SharedSchedule>,
     token: CancelToken,
     outcomes: mpsc::UnboundedSender<Result<R, E>>,
     started: Arc<Mutex<Vec<JoinHandle<()>>>>,
@@ -157,7 +160,7 @@ impl<T: Send + 'static, R: Send + 'static, E: Send + 'static> SharedRead<T, R, E
                 start_thread: Box::new(move || shared.start_thread(0)),
             }
         });
-        let slice = self.takes_turns.then(TimeSlice::begin);
+        let slice = self.schedule.map(TimeSlice::begin);
         let queue = WorkQueue { items: Arc::clone(&self.items), pace, slice };
 
         let outcome = self.token.clone().run(|| (self.read)(&queue));

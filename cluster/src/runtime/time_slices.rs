@@ -18,17 +18,24 @@ const CHARGE_MAX: Duration = Duration::from_millis(50);
 /// The average number of threads that run on each core. More than one, because some wait for the disk.
 const THREADS_PER_CORE: usize = 2;
 
-static SCHEDULE: LazyLock<Mutex<Schedule>> =
-    LazyLock::new(|| Mutex::new(Schedule { threads: THREADS_PER_CORE * cores(), paid_at: Instant::now() }));
+pub(super) type SharedSchedule = LazyLock<Mutex<Schedule>>;
 
-/// A token bucket for the time of all threads.
-struct Schedule {
+pub(super) static ORDINARY: SharedSchedule = LazyLock::new(Schedule::for_all_cores);
+/// Rules do not pay for the time of dashboards.
+pub(super) static CRITICAL: SharedSchedule = LazyLock::new(Schedule::for_all_cores);
+
+/// A token bucket for the time of some threads.
+pub(super) struct Schedule {
     threads: usize,
     /// The time at which all slices so far are paid for.
     paid_at: Instant,
 }
 
 impl Schedule {
+    fn for_all_cores() -> Mutex<Self> {
+        Mutex::new(Self { threads: THREADS_PER_CORE * cores(), paid_at: Instant::now() })
+    }
+
     /// Charges a slice that ends `now`, and returns how long its thread must sleep.
     fn charge(&mut self, slice: Duration, now: Instant) -> Duration {
         self.paid_at = self.paid_at.max(now) + slice.min(CHARGE_MAX).div_f64(self.threads as f64);
@@ -37,20 +44,23 @@ impl Schedule {
 }
 
 /// The current slice of one thread.
-pub(super) struct TimeSlice(Cell<Instant>);
+pub(super) struct TimeSlice {
+    schedule: &'static SharedSchedule,
+    began: Cell<Instant>,
+}
 
 impl TimeSlice {
-    pub(super) fn begin() -> Self {
-        Self(Cell::new(Instant::now()))
+    pub(super) fn begin(schedule: &'static SharedSchedule) -> Self {
+        Self { schedule, began: Cell::new(Instant::now()) }
     }
 
     /// Waits for the next slice if this one has ended.
     pub(super) fn renew(&self) {
-        let elapsed = self.0.get().elapsed();
+        let elapsed = self.began.get().elapsed();
         if elapsed >= SLICE {
-            let pause = SCHEDULE.lock().charge(elapsed, Instant::now());
+            let pause = self.schedule.lock().charge(elapsed, Instant::now());
             std::thread::sleep(pause);
-            self.0.set(Instant::now());
+            self.began.set(Instant::now());
         }
     }
 }

@@ -118,6 +118,15 @@ impl ShardStore {
         Ok(self.cluster.leader_client()?.placement.load().tenants.limits(tenant))
     }
 
+    /// Checks that all members can read entries of a metadata version.
+    ///
+    /// # Errors
+    ///
+    /// With a message that begins with `what`, during an upgrade.
+    pub fn require_version(&self, version: u32, what: &str) -> Result<(), ClusterError> {
+        self.cluster.require_version(version, what)
+    }
+
     /// Whether a tenant's deletion is in progress. Its new entries are dropped.
     pub fn is_deleting(&self, tenant: &TenantId) -> bool {
         self.cluster.is_deleting(tenant)

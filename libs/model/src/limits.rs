@@ -46,6 +46,10 @@ limits! {
     dedup_interval: Duration = Duration::ZERO, Duration(0, 4 * 60_000);
     /// How far queries and rules look back for the latest sample of a series.
     query_lookback: Duration = Duration::from_secs(300), Duration(1000, 7 * DAY_MS);
+    /// Evaluation interval of the rule groups that set none, and the step of subqueries that have none.
+    evaluation_interval: Duration = Duration::from_secs(15), Duration(1000, DAY_MS);
+    /// Evaluation interval of the alerting rules in the groups that set no alert_interval. 0s: that of their group.
+    alert_interval: Duration = Duration::ZERO, Duration(0, DAY_MS);
     /// Whether a query with partial_response=true gets the available data, with a warning, while some is
     /// unavailable. no: it gets 503, like all others.
     partial_response: bool = true, Boolean(0, 1);
@@ -185,6 +189,16 @@ impl Limits {
     /// The default lookback of queries, in milliseconds.
     pub fn lookback_ms(&self) -> i64 {
         i64::try_from(self.query_lookback.as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// The default interval of rule groups and step of subqueries, in milliseconds.
+    pub fn evaluation_interval_ms(&self) -> i64 {
+        i64::try_from(self.evaluation_interval.as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// The default interval of alerting rules in milliseconds, unless it is that of their group.
+    pub fn alert_interval_ms(&self) -> Option<i64> {
+        i64::try_from(self.alert_interval.as_millis()).ok().filter(|interval_ms| *interval_ms > 0)
     }
 
     /// The limits of the work budget of one request or rule evaluation.

@@ -74,6 +74,11 @@ impl MemoryPool {
         Self { shared: Arc::clone(&self.shared), quarters: LOW_PRIORITY_QUARTERS }
     }
 
+    /// Returns this handle, or for a critical request one that may use all of the pool.
+    pub fn for_request(&self, is_critical: bool) -> Self {
+        Self { shared: Arc::clone(&self.shared), quarters: if is_critical { 4 } else { self.quarters } }
+    }
+
     /// Sets the limit. Requests keep what they already hold.
     pub fn set_bytes_max(&self, bytes_max: usize) {
         self.shared.bytes_max.store(bytes_max, Ordering::Relaxed);

@@ -32,6 +32,7 @@ pub(super) fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams
         step_ms: params.step_ms,
         phase_ms: params.start.0.rem_euclid(params.step_ms),
         lookback_ms: params.lookback_ms,
+        subquery_step_ms: params.default_subquery_step_ms,
     })
 }
 

@@ -186,8 +186,12 @@ impl LocalScan {
 
         part.record_progress();
         part.set_may_hang(matches!(threads, Threads::UpTo(_)));
-        // Rules are not interactive, so they leave the other cores to dashboards.
-        let threads = if job.age_max.is_zero() { threads } else { Threads::UpTo(1) };
+        let threads = match threads {
+            // Rules are not interactive, so they leave the other cores to dashboards.
+            Threads::UpTo(_) if !job.age_max.is_zero() => Threads::Critical(1),
+            Threads::UpTo(most) if job.is_critical => Threads::Critical(most),
+            threads => threads,
+        };
         let reading = read_shared(digests, threads, move |queue| {
             let mut feed = Feed::new(&self.part);
             let differing =

@@ -19,8 +19,8 @@ pub(crate) async fn scan(
     tenants: &[&TenantId],
     position: Option<&ReadPosition>,
 ) -> Result<bool, ScanError> {
-    let ScanContext { job, serving, resources, .. } = &*part.context;
-    let budget = Arc::new(SampleBudget::new(0, job.bytes_max, &resources.memory));
+    let ScanContext { job, serving, .. } = &*part.context;
+    let budget = Arc::new(SampleBudget::new(0, job.bytes_max, &part.context.memory()));
     let mut tenants_of: HashMap<Labels, Vec<&TenantId>> = HashMap::new();
     for tenant in tenants {
         let bounds = ListBounds { limit: usize::MAX, budget: &budget };
@@ -63,9 +63,9 @@ async fn scan_series(
     series: &[Labels],
     position: Option<&ReadPosition>,
 ) -> Result<usize, ScanError> {
-    let ScanContext { job, serving, resources, .. } = &*part.context;
+    let ScanContext { job, serving, .. } = &*part.context;
     let coordinator = &serving.coordinator;
-    let budget = Arc::new(SampleBudget::new(usize::MAX, job.bytes_max, &resources.memory));
+    let budget = Arc::new(SampleBudget::new(usize::MAX, job.bytes_max, &part.context.memory()));
     let mut copies = Vec::new();
     for tenant in tenants {
         let fingerprints = series.iter().map(|labels| Fingerprint::of(tenant, labels.as_encoded())).collect();

@@ -35,6 +35,12 @@ pub(crate) struct ScanContext {
     pub(crate) resources: Arc<ScanResources>,
 }
 
+impl ScanContext {
+    pub(crate) fn memory(&self) -> MemoryPool {
+        self.resources.memory.for_request(self.job.is_critical)
+    }
+}
+
 /// An encoded result on its way to the node with the query.
 pub(crate) struct EncodedResult {
     pub(crate) bytes: Vec<u8>,
@@ -141,7 +147,7 @@ impl Part {
         }
 
         if let Some(sender) = &self.sender {
-            let memory = self.context.resources.memory.reserve(result.bytes())?;
+            let memory = self.context.memory().reserve(result.bytes())?;
             let bytes = self.evaluate(|cancelled| result.encode(cancelled))?;
             return Ok(Some((sender, EncodedResult { bytes, memory })));
         }

@@ -48,8 +48,8 @@ async fn list_series(
     shards: &[ShardId],
     position: Option<&ReadPosition>,
 ) -> Result<Vec<Located>, ScanError> {
-    let ScanContext { job, owners, serving, resources } = &*part.context;
-    let budget = Arc::new(SampleBudget::new(0, job.bytes_max, &resources.memory));
+    let ScanContext { job, owners, serving, .. } = &*part.context;
+    let budget = Arc::new(SampleBudget::new(0, job.bytes_max, &part.context.memory()));
     let bounds = ListBounds { limit: job.series_max, budget: &budget };
     let located = serving.coordinator.locate(&job.selection, shards, bounds, position).await;
 
@@ -97,10 +97,10 @@ async fn read(
     subset: &Subset,
     position: Option<&ReadPosition>,
 ) -> Result<Option<usize>, ScanError> {
-    let ScanContext { job, serving, resources, .. } = &*part.context;
+    let ScanContext { job, serving, .. } = &*part.context;
     let is_divisible = subset.series.as_ref().is_none_or(|series| series.len() > 1);
     let samples_max = if is_divisible { READ_SAMPLES_MAX } else { usize::MAX };
-    let budget = Arc::new(SampleBudget::new(samples_max, job.bytes_max, &resources.memory));
+    let budget = Arc::new(SampleBudget::new(samples_max, job.bytes_max, &part.context.memory()));
 
     let series = match serving
         .coordinator

@@ -37,14 +37,14 @@ pub(crate) async fn scan(
     encoded: &Bytes,
     position: Option<&ReadPosition>,
 ) -> Result<(), ScanError> {
-    let ScanContext { serving, resources, .. } = &*part.context;
+    let ScanContext { serving, .. } = &*part.context;
     let request = encode_request(part, encoded.clone()).encode_to_vec();
     let query = peer::QueryRequest { part: request.into(), ..Default::default() };
     part.set_may_hang(true);
     let mut pieces = serving.cluster.forward_query(node, query).await.ok_or(ScanError::Declined)?.body;
 
     let mut result = Vec::new();
-    let memory = resources.memory.empty_reservation();
+    let memory = part.context.memory().empty_reservation();
     loop {
         let piece = pieces.next().await.and_then(|piece| ScanPiece::decode(piece.ok()?).ok());
         let piece = piece.ok_or(ScanError::Declined)?;

@@ -102,7 +102,7 @@ pub(crate) fn decode_request(
         request.excluded.iter().map(|selector| convert::matchers_from_messages(&selector.matchers).ok());
     let work = WorkLimits { bytes_max: size(request.work_bytes_max), steps_max: request.work_steps_max };
     let job = ScanJob {
-        scan: Scan::decode(&request.scan, expr, resources.memory.clone())?,
+        scan: Scan::decode(&request.scan, expr, resources.memory.for_request(request.is_critical))?,
         query: request.query.into(),
         excluded: excluded.collect::<Option<_>>()?,
         names_tenant: request.names_tenant,

@@ -11,15 +11,15 @@ use saturn_model::{Labels, METRIC_NAME, MemoryReservation, TimestampMs};
 use saturn_promql::{Value, VectorSample};
 use saturn_ruler::rules::{
     GroupState, GroupStateEntry, OutgoingAlert, RemovedRules, RuleHealth, RuleKey, RuleQueryResult,
-    RuleState, Schedule, firing_labels, parse_group,
+    RuleState, firing_labels, parse_group,
 };
 
-use crate::config::INTERVAL_MS;
 use crate::error::AlertingError;
 use crate::evaluator::context::{EvaluationContext, TenantShare};
 use crate::querier::RuleQuery;
 use crate::rule_index::{FoundRule, GroupProgress, IndexedGroup, Registration};
 use crate::stored::{GroupName, REMOVED_PREFIX};
+use crate::timing::Timing;
 
 const TEXT_KEY: &str = "text";
 /// The time that a client has to add a rule elsewhere after it has removed it.
@@ -79,11 +79,13 @@ impl Cleanup {
         memory.resize(state.bytes() + rules.to_yaml().len());
         let cursor = state.last_evaluation.unwrap_or(context.now());
         let progress = Mutex::new(GroupProgress { state: Arc::new(state), cursor, is_sent: true });
-        let schedule = Schedule::of(&name.tenant, &name.namespace, &rules, INTERVAL_MS);
+        let limits = store.limits(&name.tenant).unwrap_or_default();
+        let Timing { schedule, ticks } = Timing::of(&name.tenant, &name.namespace, &rules, &limits);
         let group = context.index.register(IndexedGroup {
             name,
             rules,
             schedule,
+            ticks,
             is_removed: true,
             pending: Mutex::default(),
             progress,

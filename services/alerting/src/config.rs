@@ -7,8 +7,6 @@ use saturn_model::{Labels, TenantId};
 
 use crate::networks::AllowedNetworks;
 
-/// Evaluation interval of a group that does not set one.
-pub(crate) const INTERVAL_MS: i64 = 15_000;
 /// Pause before a task retries, or checks again for work.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

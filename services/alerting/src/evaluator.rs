@@ -1,8 +1,8 @@
 //! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
 //!
-//! `scheduler` decides when, `recovery` bridges the time after an outage, and `handover` continues rules that
-//! come from other groups. `failover` continues those of another region. `derived` and `reunion` correct earlier
-//! results, and `slo_history` backfills an SLO.
+//! `scheduler` decides when, and `early` fires alerts ahead of the wait for late samples. `recovery` bridges the time
+//! after an outage. `handover` continues rules that come from other groups, and `failover` those of another region.
+//! `derived` and `reunion` correct earlier results, and `slo_history` backfills an SLO.
 
 pub(crate) mod backfill;
 mod catch_up;
@@ -10,6 +10,7 @@ pub(crate) mod changes;
 pub(crate) mod context;
 pub(crate) mod crash_log;
 pub(crate) mod derived;
+mod early;
 mod failover;
 mod handover;
 pub(crate) mod quarantine;
@@ -38,20 +39,20 @@ use saturn_promql::{SampleValue, VectorSample, format_value};
 use saturn_query_frontend::CacheMode;
 use saturn_ruler::recompute::Backlog;
 use saturn_ruler::rules::{
-    AlertChange, AlertState, CATCH_UP_MS_MAX, EvaluationStep, EvaluationTiming, GroupChanges,
-    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, RuleKey, RuleQueryResult, Schedule,
+    AlertChange, AlertState, CATCH_UP_MS_MAX, EarlyAlerts, EvaluationStep, EvaluationTiming, GroupChanges,
+    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, RuleKey, RuleKind, RuleQueryResult,
     SendOptions, alerts_to_send, firing_labels, has_alerts_to_send, metrics_of,
 };
 
 use self::context::TenantShare;
 use super::rpc::GroupReport;
 use super::stored::{Event, EventKind, HistoryProgress, StoredGroup, event_entry};
-use crate::config::INTERVAL_MS;
 use crate::error::AlertingError;
 use crate::evaluator::context::EvaluationContext;
 use crate::metrics::RuleCounts;
 use crate::querier::RuleQuery;
 use crate::rule_index::{GroupProgress, IndexedGroup, Registration};
+use crate::timing::Timing;
 
 /// An evaluation without state changes is committed only this often, and before a handover. After a
 /// failure, the new leader repeats the later ones, with the same results.
@@ -73,6 +74,7 @@ pub(crate) struct Evaluator {
     /// Held during an evaluation.
     pub(crate) evaluating: tokio::sync::Mutex<()>,
     status: Mutex<Status>,
+    early: Mutex<EarlyAlerts>,
     share: Arc<TenantShare>,
     /// The memory of the group's state, in the tenant's share.
     memory: MemoryReservation,
@@ -127,14 +129,16 @@ impl Evaluator {
         InitialState { state, backlog }: InitialState,
     ) -> Self {
         let name = &stored.name;
-        let schedule = Schedule::of(&name.tenant, &name.namespace, &group, INTERVAL_MS);
+        let limits = store.limits(&name.tenant).unwrap_or_default();
+        let Timing { schedule, ticks } = Timing::of(&name.tenant, &name.namespace, &group, &limits);
+        let early = Mutex::new(EarlyAlerts::new(&group, ticks));
         let share = context.share(&name.tenant);
         let memory = share.memory.empty_reservation();
         memory.resize(state.bytes());
         let status = Mutex::new(Status { stored: state.last_evaluation, ..Status::default() });
         let cursor = state
             .last_evaluation
-            .unwrap_or_else(|| schedule.at_or_before(first_due(stored.document.at, context.now())));
+            .unwrap_or_else(|| ticks.at_or_before(first_due(stored.document.at, context.now())));
         let progress = Mutex::new(GroupProgress { state: Arc::new(state), cursor, is_sent: false });
         let inputs = group
             .rules
@@ -149,6 +153,7 @@ impl Evaluator {
             name: name.clone(),
             rules: group,
             schedule,
+            ticks,
             is_removed: false,
             pending: Mutex::default(),
             progress,
@@ -164,6 +169,7 @@ impl Evaluator {
             derived,
             evaluating: tokio::sync::Mutex::default(),
             status,
+            early,
             share,
             memory,
             quarantined_until_ms: AtomicI64::new(0),
@@ -210,12 +216,19 @@ impl Evaluator {
         &self.stored.name.tenant
     }
 
+    /// Whether the tenant's settings have changed the times of the group since it started.
+    pub(crate) fn has_outdated_timing(&self) -> bool {
+        let timing =
+            |limits| Timing::of(self.tenant(), &self.stored.name.namespace, &self.group.rules, &limits);
+        self.store.limits(self.tenant()).is_ok_and(|limits| timing(limits) != self.group.timing())
+    }
+
     /// How long the next evaluation is overdue, in milliseconds.
     pub(crate) fn lag_ms(&self, now: TimestampMs) -> i64 {
         if self.is_standby() {
             return 0;
         }
-        (now.0 - self.group.schedule.next_after(self.evaluated_until()).0).max(0)
+        (now.0 - self.group.ticks.next_after(self.evaluated_until()).0).max(0)
     }
 
     pub(crate) fn report(&self) -> GroupReport {
@@ -225,7 +238,7 @@ impl Evaluator {
         GroupReport {
             name: self.stored.name.clone(),
             version: self.stored.document.version,
-            state: provisional.unwrap_or_else(|| (*state).clone()),
+            state: provisional.unwrap_or_else(|| (*state).clone().with_early_alerts()),
             timings: status.timings.clone(),
             history: status.history.clone(),
             recomputation_error,
@@ -242,8 +255,13 @@ impl Evaluator {
     ) -> Result<(), AlertingError> {
         let context = &self.context;
         let began = Instant::now();
-        // Two leaders would write two values for one timestamp.
-        self.store.confirm().await?;
+        let before = self.state();
+        let records = self.group.schedule.includes(at);
+        // Two leaders would write two values for one timestamp. Most ticks between the intervals write and send nothing.
+        let is_quiet = !records && before.rules.iter().all(|rule| rule.all_alerts().next().is_none());
+        if !is_quiet {
+            self.store.confirm().await?;
+        }
         if context
             .outages
             .recovery(self.tenant(), &self.group.rules)
@@ -263,15 +281,14 @@ impl Evaluator {
             derived.begin_evaluation(self.step_of(at), prefetched.began.get_or_insert(context.now()).0);
         }
         if quarantine.is_none() {
-            prefetched
-                .fetch(&context.querier, self.tenant(), &self.group.rules, limits.work_memory_max)
-                .await;
+            prefetched.fetch(&context.querier, &self.group, limits.work_memory_max).await;
         }
-        let before = self.state();
         let mut evaluation = GroupEvaluation::new(&self.group.rules, &before, at, 0, context.server())
             .with_memory(&self.memory)
-            .holding_alerts(self.is_holding_alerts(at));
-        let timings = self.run_rules(&mut evaluation, prefetched, quarantine, limits.work()).await?;
+            .holding_alerts(self.is_holding_alerts(at))
+            .recording(records);
+        let mut timings =
+            self.run_rules(&mut evaluation, prefetched, quarantine, limits.work(), !is_quiet).await?;
         if work::is_cancelled() {
             return Err(AlertingError::IncompleteResults);
         }
@@ -295,18 +312,25 @@ impl Evaluator {
         }
         let stored = self.commit(at, &changes).await?;
         self.busy.add(began.elapsed());
-        let failed = after.rules.iter().filter(|rule| matches!(rule.health, RuleHealth::Failed(_))).count();
-        let incomplete =
-            after.rules.iter().filter(|rule| matches!(rule.health, RuleHealth::Incomplete { .. })).count();
-        let took = timings.iter().map(|timing| timing.seconds).sum();
+        let is_evaluated =
+            |rule: &usize| records || self.group.rules.rules[*rule].kind != RuleKind::Recording;
+        let healths = || (0..after.rules.len()).filter(is_evaluated).map(|rule| &after.rules[rule].health);
+        let counts = RuleCounts {
+            all: healths().count(),
+            failed: healths().filter(|health| matches!(health, RuleHealth::Failed(_))).count(),
+            incomplete: healths().filter(|health| matches!(health, RuleHealth::Incomplete { .. })).count(),
+        };
         context.metrics.record_evaluation(
             self.tenant(),
-            RuleCounts { all: after.rules.len(), failed, incomplete },
-            took,
+            counts,
+            timings.iter().map(|timing| timing.seconds).sum(),
         );
         let withdrawn = self.withdrawn_alerts(&before, &after, &changes);
         self.set_state(after);
         let mut status = self.status.lock();
+        for (rule, earlier) in status.timings.iter().enumerate().filter(|(rule, _)| !is_evaluated(rule)) {
+            timings[rule] = *earlier;
+        }
         (status.timings, status.stored) = (timings, stored);
         status.withdrawn.extend(withdrawn);
         Ok(())
@@ -339,13 +363,14 @@ impl Evaluator {
     }
 
     /// Runs the queries and writes of an evaluation, and returns the time of each rule. In a `quarantine`,
-    /// each rule fails with its reason.
+    /// each rule fails with its reason. Unless the leadership `is_confirmed`, that happens before a write.
     async fn run_rules(
         &self,
         evaluation: &mut GroupEvaluation<'_>,
         prefetched: &mut PrefetchedResults,
         quarantine: Option<String>,
         limits: WorkLimits,
+        is_confirmed: bool,
     ) -> Result<Vec<EvaluationTiming>, AlertingError> {
         let context = &self.context;
         // Each rule has a work budget of its own.
@@ -364,6 +389,9 @@ impl Evaluator {
                 EvaluationStep::Done => true,
             };
             if needs_output && !unwritten.is_empty() {
+                if !is_confirmed {
+                    self.store.confirm().await?;
+                }
                 self.write(std::mem::take(&mut unwritten), evaluation).await?;
             }
             match evaluation.next() {
@@ -405,6 +433,50 @@ impl Evaluator {
             }
         }
         Ok(timings)
+    }
+
+    /// Runs an evaluation whose samples are discarded. `query` gives the query of a rule, or the reason why it waits.
+    async fn run_without_output(
+        &self,
+        evaluation: &mut GroupEvaluation<'_>,
+        limits: WorkLimits,
+        query: impl Fn(usize) -> Result<String, String>,
+        lookback_ms: impl Fn(TimestampMs) -> Option<i64>,
+    ) {
+        let context = &self.context;
+        let mut current = None;
+        let mut budget = context.pool.budget(self.tenant(), limits);
+        loop {
+            let rule = evaluation.rule();
+            let result = match evaluation.next() {
+                // Further queries of a rule come from its templates.
+                EvaluationStep::Query { text, time } if current == Some(rule) => {
+                    let query = RuleQuery::instant(text, time).of_group(&self.group.rules);
+                    context.querier.query(self.tenant(), query).await
+                }
+                EvaluationStep::Query { time, .. } => {
+                    current = Some(rule);
+                    budget = context.pool.budget(self.tenant(), limits);
+                    match query(rule) {
+                        Ok(text) => {
+                            let query = RuleQuery {
+                                lookback_ms: lookback_ms(time),
+                                age_max: AGE_MAX,
+                                ..RuleQuery::instant(&text, time).of_group(&self.group.rules)
+                            };
+                            context.querier.query(self.tenant(), query).await
+                        }
+                        Err(reason) => RuleQueryResult::Incomplete(reason),
+                    }
+                }
+                EvaluationStep::Write(_) => {
+                    evaluation.complete_write(Ok(()));
+                    continue;
+                }
+                EvaluationStep::Done => return,
+            };
+            budget.enter(|| evaluation.complete_query(result));
+        }
     }
 
     /// Runs a query of a regular evaluation.
@@ -546,7 +618,7 @@ impl Evaluator {
     }
 
     fn send_options(&self) -> SendOptions<'_> {
-        self.context.notifier.options(self.group.schedule.interval_ms, self.context.server())
+        self.context.notifier.options(self.group.ticks.interval_ms, self.context.server())
     }
 }
 

@@ -427,6 +427,23 @@ impl ShardLeader {
         Ok(())
     }
 
+    /// Restarts the groups whose times the settings of their tenant have changed.
+    pub(crate) async fn reschedule(self: &Arc<Self>) -> Result<(), AlertingError> {
+        for evaluator in self.evaluators().into_iter().filter(|evaluator| evaluator.has_outdated_timing()) {
+            let stored = evaluator.stored.clone();
+            let _one_at_a_time = self.assigning(evaluator.tenant()).lock_owned().await;
+            let is_current = self.evaluator(&stored.name, stored.document.version).is_some();
+            if is_current && !self.is_stopped.load(Ordering::Relaxed) {
+                let this = Arc::clone(self);
+                self.evaluation
+                    .pool
+                    .run(evaluator.tenant(), async move { this.replace(stored).await })
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn replace(self: &Arc<Self>, stored: StoredGroup) -> Result<(), AlertingError> {
         let group = stored.document.text.as_deref().map(parse_group).transpose();
         let group = group.map_err(AlertingError::InvalidGroup)?;

@@ -38,7 +38,9 @@ mod service;
 mod source_tenants;
 mod stored;
 mod tenant_store;
+mod timing;
 mod ui_links;
+mod waits;
 
 pub use config::{AlertingConfig, QuorumLossConfig};
 pub use networks::AllowedNetworks;

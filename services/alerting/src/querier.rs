@@ -139,7 +139,7 @@ impl Querier {
         {
             return RuleQueryResult::Incomplete(reason);
         }
-        // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
+        // Rules do not wait for dashboards, because a missed alert is worse than a slow graph.
         let is_critical = !query.is_background && query.caller.is_none_or(Caller::is_critical);
         let caller = query.caller.map_or("rules", |caller| &caller.name).to_owned();
         let mut context = QueryContext::of_request(
@@ -152,6 +152,7 @@ impl Querier {
             context.limits = own.limits;
             context.blocked_queries = own.blocked_queries;
         }
+        context.limits.evaluation_interval = tenant.limits.evaluation_interval;
 
         let request = QueryRequest {
             context,

@@ -16,6 +16,7 @@ use saturn_ruler::rules::{
 use serde::{Deserialize, Serialize};
 
 use crate::stored::GroupName;
+use crate::timing::Timing;
 
 /// Maximum number of results for one key on one node, with and without their state.
 const WITH_STATE_MAX: usize = 16;
@@ -25,7 +26,9 @@ const WITHOUT_STATE_MAX: usize = 256;
 pub(crate) struct IndexedGroup {
     pub(crate) name: GroupName,
     pub(crate) rules: RuleGroup,
+    /// See [`Timing`].
     pub(crate) schedule: Schedule,
+    pub(crate) ticks: Schedule,
     pub(crate) is_removed: bool,
     pub(crate) progress: Mutex<GroupProgress>,
     /// The intervals that wait to be recomputed.
@@ -135,9 +138,17 @@ impl RuleIndex {
 }
 
 impl IndexedGroup {
+    pub(crate) fn timing(&self) -> Timing {
+        Timing { schedule: self.schedule, ticks: self.ticks }
+    }
+
     fn found(&self, key: RuleKey, index: usize, searching: &GroupName) -> FoundRule {
-        let (rule, interval_ms) = (&self.rules.rules[index], self.schedule.interval_ms);
+        let rule = &self.rules.rules[index];
+        let schedule = self.timing().of_rule(rule);
+        let interval_ms = schedule.interval_ms;
         let GroupProgress { state, cursor, is_sent } = self.progress.lock().clone();
+        // The last ticks may have evaluated only the alerting rules.
+        let cursor = if schedule == self.ticks { cursor } else { schedule.at_or_before(cursor) };
         let is_computable = rule.kind == RuleKind::Recording && self.rules.reads_stored_labels();
         let definition = (matches!(key, RuleKey::Output(_)) && is_computable).then(|| {
             let labels = self
@@ -158,7 +169,7 @@ impl IndexedGroup {
             is_in_same_group: self.name == *searching,
             is_removed: self.is_removed,
             is_sent,
-            next_evaluation: self.schedule.next_after(cursor),
+            next_evaluation: schedule.next_after(cursor),
             source_tenants: if definition.is_some() { self.rules.source_tenants.clone() } else { Vec::new() },
             pending: self.pending.lock().clone(),
             definition,

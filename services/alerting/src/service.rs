@@ -16,7 +16,7 @@ use saturn_cluster::{
     ServiceCall, ServiceError, ServiceResult, Services, Serving, StandbyDocuments, StandbyService,
     encode_json,
 };
-use saturn_ingest::{CountedRequests, Ingest, IngestDelays, rule_wait_ms};
+use saturn_ingest::{CountedRequests, Ingest, IngestDelays};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_query_frontend::GlobalView;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
@@ -49,10 +49,10 @@ const LEADING: LeaderTask =
 const LOAD_CONCURRENCY: usize = 32;
 /// How often the lag of rules is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the times of rule groups are compared with their tenants' settings.
+const RESCHEDULE_INTERVAL: Duration = Duration::from_secs(3);
 /// How often expired events are removed.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
-/// How often the ingestion delays are collected from all nodes.
-const DELAYS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum size of the events in one node's response.
 const EVENTS_BYTES_MAX: usize = 16 << 20;
@@ -137,6 +137,7 @@ impl Alerting {
             crashes: CrashLog::open(&config.crash_log),
             suspects: tokio::sync::Mutex::default(),
             waits_ms: Mutex::default(),
+            needs_wait: Notify::new(),
             limiter: paths.limiter,
             backfilling: tokio::sync::Mutex::default(),
             recomputing: tokio::sync::Mutex::default(),
@@ -198,6 +199,7 @@ impl Alerting {
                 node.while_leading(LEADING, |_, leaderships| leaderships.to_vec(), lead),
                 self.measure(),
                 self.remove_expired(),
+                self.reschedule(),
                 self.track_delays(),
                 self.sync_aggregation_rules(),
                 self.follow_late_samples(),
@@ -271,6 +273,17 @@ impl Alerting {
         }
     }
 
+    async fn reschedule(&self) {
+        loop {
+            tokio::time::sleep(RESCHEDULE_INTERVAL).await;
+            for leader in self.led_shards.all() {
+                if let Err(error) = leader.reschedule().await {
+                    tracing::info!(shard = %leader.shard(), %error, "cannot apply a new evaluation interval; retrying");
+                }
+            }
+        }
+    }
+
     async fn measure(&self) {
         let metrics = &self.evaluation.metrics;
         loop {
@@ -288,22 +301,6 @@ impl Alerting {
                 .filter_map(|group| Some((group.tenant(), group.recomputation_lag_ms(self.now())?)));
             metrics.set_recomputation_lags(lags);
             self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
-        }
-    }
-
-    /// Collects from all nodes how late samples arrive, for the tenants that this node's rules read.
-    async fn track_delays(&self) {
-        loop {
-            let mut tenants = self.led_shards.tenants_with_rules();
-            // The delays around an outage are not typical.
-            let is_due = !tenants.is_empty() && self.evaluation.outages.is_settled();
-            if is_due {
-                tenants.extend(self.led_shards.source_tenants().list(&self.client.state).await);
-                let delays = self.client.delays(Vec::from_iter(tenants), CountedRequests::Usual).await;
-                let waits = delays.into_iter().map(|(tenant, counts)| (tenant, rule_wait_ms(&counts)));
-                *self.evaluation.waits_ms.lock() = waits.collect();
-            }
-            tokio::time::sleep(if is_due { DELAYS_INTERVAL } else { RETRY_INTERVAL }).await;
         }
     }
 

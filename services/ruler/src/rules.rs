@@ -8,6 +8,7 @@
 //!   [`GroupState`] and the [`GroupChanges`] to commit, which can be encoded as key-value entries.
 //! - [`RuleGroup::prefetchable_queries`] and [`split_by_timestamp`] help to catch up on missed evaluations.
 //! - [`ProvisionalState`] and [`fresh_query`] keep alerts working while that catch-up waits for late samples.
+//! - [`EarlyAlerts`] fires alerts while the regular evaluation still waits for late samples.
 //! - [`GroupState::migrate`] and [`GroupState::inherit`] carry state over when rules are changed or moved.
 //! - [`alerts_to_send`] selects the alerts to send to the Alertmanager after an evaluation.
 //! - [`parse_test_file`] parses rule tests in promtool's format, and [`TestFile::run`] runs them.
@@ -20,6 +21,7 @@ mod alert;
 mod api;
 mod backfill;
 mod catch_up;
+mod early;
 mod entries;
 mod error;
 mod evaluation;
@@ -30,6 +32,7 @@ mod handover;
 mod lint;
 mod load;
 mod provisional;
+mod recorded;
 mod schedule;
 mod sending;
 mod serial;
@@ -43,6 +46,7 @@ pub use api::{
 };
 pub use backfill::backfill_order;
 pub use catch_up::{metrics_of, split_by_timestamp};
+pub use early::EarlyAlerts;
 pub use entries::GroupStateEntry;
 pub use error::RuleFileError;
 pub(crate) use evaluation::DUPLICATE_SERIES;
@@ -57,6 +61,8 @@ pub use handover::{RemovedRules, RuleKey, RuleSnapshot};
 pub use lint::{LintWarning, RuleLinter, unset_external_labels};
 pub use load::{RuleFile, parse_group, parse_rule_bytes, parse_rule_file, parse_rule_node};
 pub use provisional::ProvisionalState;
+pub(crate) use recorded::RecordedLabels;
+pub use recorded::RecordedSeries;
 pub use schedule::{CATCH_UP_MS_MAX, MissedEvaluations, Schedule};
 pub use sending::{
     ALERTS_PER_REQUEST_MAX, OutgoingAlert, SendOptions, alerts_to_send, escape_parameter, firing_labels,

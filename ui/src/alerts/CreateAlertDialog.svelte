@@ -147,7 +147,7 @@
         annotations,
       };
       // JSON is valid YAML.
-      const body = JSON.stringify({ name, interval: '30s', ...sources, rules: [rule] });
+      const body = JSON.stringify({ name, alert_interval: '1s', ...sources, rules: [rule] });
       await writeIf('config/v1/rules/alerts', undefined, body);
       onclose();
       navigate('alerts/rules');

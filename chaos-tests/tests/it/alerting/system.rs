@@ -5,3 +5,4 @@ mod email;
 mod interop;
 mod receivers;
 mod recomputation;
+mod streaming;

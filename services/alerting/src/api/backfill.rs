@@ -13,7 +13,6 @@ use saturn_ruler::rules::Schedule;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::config::INTERVAL_MS;
 use crate::evaluator::backfill::{PastQueries, Priority, next_batch_size};
 use crate::rpc::{AlertingRequest, SERVICE};
 use crate::service::Alerting;
@@ -95,7 +94,7 @@ pub(super) async fn backfill(
         ));
     }
 
-    let schedule = Schedule::of(&tenant.id, namespace, &group, INTERVAL_MS);
+    let schedule = Schedule::of(&tenant.id, namespace, &group, tenant.limits.evaluation_interval_ms());
     let step_ms = schedule.interval_ms;
     let plan = Plan::of(namespace, stored.document.text.as_deref().unwrap_or_default(), &group, schedule);
     let past = PastQueries {

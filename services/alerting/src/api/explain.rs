@@ -11,16 +11,16 @@ use saturn_promql::Value;
 use saturn_query_frontend::QueryError;
 use saturn_ruler::rules::{
     AlertCondition, EvaluationStep, Explanation, GroupEvaluation, GroupState, RuleGroup, RuleKind,
-    RuleQueryResult, Schedule,
+    RuleQueryResult,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::config::INTERVAL_MS;
 use crate::evaluator::context::EvaluationContext;
 use crate::querier::RuleQuery;
 use crate::service::Alerting;
 use crate::tenant_store::replica::ReadConsistency;
+use crate::timing::Timing;
 
 /// Default time range.
 const DEFAULT_RANGE_MS: i64 = 3_600_000;
@@ -59,7 +59,7 @@ pub(crate) async fn explain_alert(
         return Err(missing());
     };
 
-    let schedule = Schedule::of(&tenant.id, namespace, &group, INTERVAL_MS);
+    let schedule = Timing::of(&tenant.id, namespace, &group, &tenant.limits).ticks;
     // The alert may have become active before the requested range.
     let first = schedule.at_or_before(TimestampMs(
         start.0 - alert.for_ms.saturating_add(alert.keep_firing_for_ms).min(1 << 60),

@@ -12,15 +12,14 @@ use saturn_ingest::{CountedRequests, DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
 use saturn_ruler::aggregation::AGGREGATION_NAMESPACE;
 use saturn_ruler::rules::{
-    EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, Schedule, alerts_response,
-    namespaces_to_yaml, parse_group, rules_response,
+    EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, alerts_response, namespaces_to_yaml,
+    parse_group, rules_response,
 };
 use saturn_ruler::slo::SLO_NAMESPACE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{error_response, plain, requested_consistency, tagged_yaml, yaml};
-use crate::config::INTERVAL_MS;
 use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
 use crate::service::Alerting;
 use crate::source_tenants::SourceTenants;
@@ -41,16 +40,15 @@ pub(super) struct GroupWithState {
     pub(super) group: RuleGroup,
     pub(super) state: GroupState,
     timings: Vec<EvaluationTiming>,
+    interval_ms: i64,
 }
 
 impl GroupWithState {
     fn view(&self) -> GroupView<'_> {
-        let name = &self.stored.name;
-        let schedule = Schedule::of(&name.tenant, &name.namespace, &self.group, INTERVAL_MS);
         GroupView {
-            file: &name.namespace,
+            file: &self.stored.name.namespace,
             group: &self.group,
-            interval_ms: schedule.interval_ms,
+            interval_ms: self.interval_ms,
             state: &self.state,
             timings: &self.timings,
         }
@@ -130,6 +128,8 @@ impl Alerting {
         let mut reports: BTreeMap<GroupName, GroupReport> =
             reports.into_iter().flatten().map(|report| (report.name.clone(), report)).collect();
         let mut unreported = 0;
+        let default_interval_ms =
+            self.client.state.serving()?.coordinator.tenant(tenant).limits.evaluation_interval_ms();
         let with_state = |(stored, group): (StoredGroup, RuleGroup)| {
             let report = reports.remove(&stored.name);
             unreported +=
@@ -139,7 +139,8 @@ impl Alerting {
                 Some(report) => (report.state, report.timings),
                 None => (GroupState::new(&group), Vec::new()),
             };
-            GroupWithState { tenant: tenant.clone(), stored, group, state, timings }
+            let interval_ms = group.interval_ms.unwrap_or(default_interval_ms);
+            GroupWithState { tenant: tenant.clone(), stored, group, state, timings, interval_ms }
         };
         let with_state: Vec<GroupWithState> = groups?.into_iter().map(with_state).collect();
         if unreported == 0 {

@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use saturn_model::{TenantId, TimestampMs};
+use saturn_model::TimestampMs;
 use saturn_promql::{Value, VectorSample};
 use saturn_query_frontend::QueryTime;
-use saturn_ruler::rules::{RuleGroup, RuleQueryResult, split_by_timestamp};
+use saturn_ruler::rules::{RuleQueryResult, split_by_timestamp};
 
 use crate::querier::{Querier, RuleQuery};
+use crate::rule_index::IndexedGroup;
 
 /// Maximum number of evaluations whose results are held at once.
 pub(crate) const EVALUATIONS_MAX: usize = 60;
@@ -32,23 +33,26 @@ impl PrefetchedResults {
     /// Runs the queries of a group for all times, unless that is done. Queries with an incomplete result, or
     /// that cannot be run as range queries, run at each evaluation as usual, and so do all from the
     /// first whose result exceeds `bytes_max` in total.
-    pub(crate) async fn fetch(
-        &mut self,
-        querier: &Querier,
-        tenant: &TenantId,
-        group: &RuleGroup,
-        bytes_max: usize,
-    ) {
-        let times = std::mem::take(&mut self.times);
-        let [first, second, ..] = times[..] else { return };
+    pub(crate) async fn fetch(&mut self, querier: &Querier, indexed: &IndexedGroup, bytes_max: usize) {
+        let ticks = std::mem::take(&mut self.times);
+        if ticks.len() < 2 {
+            return;
+        }
+        let tenant = &indexed.name.tenant;
+        let group = &indexed.rules;
         let offset_ms = group.offset_ms().unwrap_or(0);
-        let time = QueryTime::Range {
-            start: TimestampMs(first.0 - offset_ms),
-            end: TimestampMs(times[times.len() - 1].0 - offset_ms),
-            step_ms: second.0 - first.0,
-        };
+        let mut open = group.prefetchable_queries();
         let mut bytes = 0;
-        for text in group.prefetchable_queries() {
+        for rule in group.rules.iter().filter(|rule| open.remove(rule.query.as_str())) {
+            let text = rule.query.as_str();
+            let schedule = indexed.timing().of_rule(rule);
+            let times = Vec::from_iter(ticks.iter().copied().filter(|at| schedule.includes(*at)));
+            let [first, .., last] = times[..] else { continue };
+            let time = QueryTime::Range {
+                start: TimestampMs(first.0 - offset_ms),
+                end: TimestampMs(last.0 - offset_ms),
+                step_ms: schedule.interval_ms,
+            };
             if let RuleQueryResult::Complete(Value::Matrix(series)) =
                 querier.query(tenant, RuleQuery::new(text, time).of_group(group)).await
             {

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use saturn_api::{FairQueue, Limiter, WorkPool};
@@ -19,6 +20,9 @@ use crate::querier::Querier;
 use crate::rpc::AlertingClient;
 use crate::rule_index::RuleIndex;
 use crate::source_tenants::SourceTenants;
+
+const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(2);
+const MEASUREMENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Everything that an evaluator needs besides its shard store.
 pub(crate) struct EvaluationContext {
@@ -46,6 +50,8 @@ pub(crate) struct EvaluationContext {
     pub(crate) suspects: tokio::sync::Mutex<()>,
     /// How long each tenant's rules wait for late samples.
     pub(crate) waits_ms: Mutex<HashMap<TenantId, i64>>,
+    /// Tells `waits.rs` that a group of another tenant has started.
+    pub(crate) needs_wait: Notify,
     /// Limits backfills, and the queries that run on behalf of users.
     pub(crate) limiter: Arc<Limiter>,
     /// Held during a batch of the backfill of an SLO.
@@ -85,6 +91,16 @@ impl EvaluationContext {
     /// The external labels and URL, for alerts and their templates.
     pub(crate) fn server(&self) -> ServerContext<'_> {
         ServerContext { external_labels: &self.external_labels, external_url: &self.external_url }
+    }
+
+    /// Returns when this node has measured the delays of a tenant, or cannot do so soon. A group that has come from
+    /// another node would otherwise be evaluated before its late samples have arrived.
+    pub(crate) async fn until_wait_is_known(&self, tenant: &TenantId) {
+        let began = Instant::now();
+        while !self.waits_ms.lock().contains_key(tenant) && began.elapsed() < MEASUREMENT_TIME_MAX {
+            self.needs_wait.notify_one();
+            tokio::time::sleep(MEASUREMENT_POLL_INTERVAL).await;
+        }
     }
 
     /// How long a tenant's group waits for late samples.

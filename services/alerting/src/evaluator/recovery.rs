@@ -6,14 +6,12 @@ use std::sync::Arc;
 
 use saturn_model::{TimestampMs, work};
 use saturn_ruler::rules::{
-    EvaluationStep, GroupEvaluation, ProvisionalState, RecordedMetrics, RuleKey, RuleKind, RuleQueryResult,
-    fresh_query, metrics_of,
+    GroupEvaluation, ProvisionalState, RecordedMetrics, RuleKey, RuleKind, fresh_query, metrics_of,
 };
 
-use super::{AGE_MAX, CHECKPOINT_INTERVAL_MS, Evaluator};
+use super::{CHECKPOINT_INTERVAL_MS, Evaluator};
 use crate::error::AlertingError;
 use crate::outages::tracker::Recovery;
-use crate::querier::RuleQuery;
 use crate::rule_index::FoundRule;
 
 /// Samples from this long before the observed end of an outage count as fresh, because it is observed late.
@@ -115,35 +113,9 @@ impl Evaluator {
         let (attempt, before) = (context.crashes.begin(self.crash_id()), state.input(&regular, at));
         let mut evaluation = GroupEvaluation::new(&self.group.rules, &before, at, 0, context.server())
             .with_memory(&self.memory);
-        let (mut current, mut budget) = (None, context.pool.budget(self.tenant(), limits.work()));
-        loop {
-            let rule = evaluation.rule();
-            let query = match evaluation.next() {
-                // Further queries of a rule come from its templates.
-                EvaluationStep::Query { text, time } if current == Some(rule) => {
-                    Some(RuleQuery::instant(text, time))
-                }
-                EvaluationStep::Query { time, .. } => {
-                    (current, budget) = (Some(rule), context.pool.budget(self.tenant(), limits.work()));
-                    let lookback_ms = Some((time.0 - fresh_after).clamp(1, limits.lookback_ms()));
-                    queries[rule].as_deref().map(|text| RuleQuery {
-                        lookback_ms,
-                        age_max: AGE_MAX,
-                        ..RuleQuery::instant(text, time)
-                    })
-                }
-                EvaluationStep::Write(_) => {
-                    evaluation.complete_write(Ok(()));
-                    continue;
-                }
-                EvaluationStep::Done => break,
-            };
-            let result = match query {
-                Some(query) => context.querier.query(self.tenant(), query.of_group(&self.group.rules)).await,
-                None => RuleQueryResult::Incomplete(reason.to_owned()),
-            };
-            budget.enter(|| evaluation.complete_query(result));
-        }
+        let query = |rule: usize| queries[rule].clone().ok_or_else(|| reason.to_owned());
+        let lookback_ms = |time: TimestampMs| Some((time.0 - fresh_after).clamp(1, limits.lookback_ms()));
+        self.run_without_output(&mut evaluation, limits.work(), query, lookback_ms).await;
         if work::is_cancelled() {
             return Err(AlertingError::IncompleteResults);
         }

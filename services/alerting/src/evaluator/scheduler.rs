@@ -36,6 +36,8 @@ struct Scheduler {
     is_sending_failing: bool,
     /// The last promotion of this region that the loop has seen.
     promotion: Option<Promotion>,
+    /// The last time for which an early evaluation was considered.
+    early_until: TimestampMs,
 }
 
 impl Evaluator {
@@ -44,6 +46,7 @@ impl Evaluator {
         if !self.context.is_enabled {
             return std::future::pending().await;
         }
+        self.context.until_wait_is_known(self.tenant()).await;
         while self.state().rules.iter().any(RuleState::is_new) {
             let this = Arc::clone(&self);
             if self.context.pool.run(self.tenant(), async move { this.inherit_state().await }).await.is_ok() {
@@ -59,6 +62,7 @@ impl Evaluator {
             write_outage: None,
             is_sending_failing: false,
             promotion: None,
+            early_until: TimestampMs(0),
         };
         loop {
             let pause = scheduler.step().await.unwrap_or_else(|error| {
@@ -87,7 +91,7 @@ impl Evaluator {
             let outcome = evaluation.await;
             let provisional =
                 this.status.lock().provisional.as_ref().map_or(0, |provisional| provisional.state.bytes());
-            this.memory.resize(this.state().bytes() + provisional);
+            this.memory.resize(this.state().bytes() + provisional + this.early.lock().bytes());
             outcome
         });
         let outcome = AssertUnwindSafe(running).catch_unwind().await.ok();
@@ -106,7 +110,7 @@ impl Scheduler {
     /// Does the work that is due, and returns the time until there may be more.
     async fn step(&mut self) -> Result<Duration, AlertingError> {
         let evaluator = Arc::clone(&self.evaluator);
-        let (context, schedule) = (&evaluator.context, evaluator.group.schedule);
+        let (context, schedule) = (&evaluator.context, evaluator.group.ticks);
         if evaluator.is_standby() {
             return Ok(RETRY_INTERVAL);
         }
@@ -123,6 +127,10 @@ impl Scheduler {
         if recovery.is_some_and(|recovery| recovery.wait_end.is_none()) {
             // The cluster's outage explains these failures.
             (self.incomplete_since, self.unwritten_since) = (None, None);
+        }
+        let runs_early = evaluator.runs_early(wait_ms) && !is_waiting && wait_end.is_none();
+        if runs_early {
+            self.evaluate_early().await?;
         }
         let until = match wait_end {
             _ if is_waiting || cursor >= latest => cursor,
@@ -146,9 +154,29 @@ impl Scheduler {
         if evaluator.cursor() == cursor && cursor < latest {
             return Ok(WAIT_PAUSE);
         }
-        let next = schedule.next_after(evaluator.cursor()).0 + wait_ms - context.now().0;
-        let next = Duration::from_millis(next.try_into().unwrap_or(0));
+        let regular_ms = schedule.next_after(evaluator.cursor()).0 + wait_ms;
+        let next_ms =
+            if runs_early { regular_ms.min(schedule.next_after(self.early_until).0) } else { regular_ms };
+        let next = Duration::from_millis((next_ms - context.now().0).try_into().unwrap_or(0));
         Ok(if self.is_sending_failing { next.min(RETRY_INTERVAL) } else { next })
+    }
+
+    /// Fires the alerts of the newest tick that need not wait for late samples. A failure is not retried, because the
+    /// regular evaluation follows.
+    async fn evaluate_early(&mut self) -> Result<(), AlertingError> {
+        let evaluator = Arc::clone(&self.evaluator);
+        let at = evaluator.group.ticks.at_or_before(evaluator.context.now());
+        if std::mem::replace(&mut self.early_until, at) == at {
+            return Ok(());
+        }
+        let Some(state) = evaluator.begin_early(at) else { return Ok(()) };
+
+        let this = Arc::clone(&evaluator);
+        let outcome = evaluator.in_turn(at, async move { this.evaluate_early(state, at).await }).await;
+        if outcome.transpose()? == Some(true) {
+            self.send_alerts(at, false).await?;
+        }
+        Ok(())
     }
 
     /// After a promotion, continues the group of the former primary. Clients have buffered their samples
@@ -186,7 +214,7 @@ impl Scheduler {
     /// Runs one batch of the regular evaluations up to `until`.
     async fn evaluate_until(&mut self, until: TimestampMs, latest: TimestampMs) -> Result<(), AlertingError> {
         let evaluator = Arc::clone(&self.evaluator);
-        let (context, schedule) = (&evaluator.context, evaluator.group.schedule);
+        let (context, schedule) = (&evaluator.context, evaluator.group.ticks);
         if until < schedule.next_after(evaluator.cursor()) {
             return Ok(());
         }

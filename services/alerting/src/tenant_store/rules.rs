@@ -7,6 +7,7 @@ use futures::StreamExt as _;
 use saturn_cluster::documents::{Document, RequestError};
 use saturn_cluster::store::key;
 use saturn_model::{Limits, ShardId, format_bytes, format_duration};
+use saturn_ring::SAFE_DEFAULTS_VERSION;
 use saturn_ruler::aggregation::{AGGREGATION_NAMESPACE, GeneratedGroup};
 use saturn_ruler::rules::{RuleFileError, parse_group};
 
@@ -69,7 +70,12 @@ impl TenantStore {
         if old == Some(text) {
             return Ok(());
         }
-        let interval = group.interval_ms.map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        if group.alert_interval_ms.is_some() {
+            let supported = self.store.require_version(SAFE_DEFAULTS_VERSION, "cannot use alert_interval");
+            supported.map_err(|error| RequestError::rejected(503, error.to_string()))?;
+        }
+        let interval =
+            group.alert_interval_ms.or(group.interval_ms).map(|ms| Duration::from_millis(ms.unsigned_abs()));
         if let Some(interval) = interval.filter(|interval| *interval < limits.rule_interval_min) {
             self.context
                 .client

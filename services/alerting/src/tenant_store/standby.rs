@@ -10,14 +10,14 @@ use saturn_cluster::store::{key, parts};
 use saturn_ring::Replication;
 use saturn_ruler::aggregation::AGGREGATION_NAMESPACE;
 use saturn_ruler::alertmanager::state::{NotifierRecord, StateChange};
-use saturn_ruler::rules::{Rule, Schedule, parse_group};
+use saturn_ruler::rules::{Schedule, parse_group};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{TenantState, TenantStore, rules};
-use crate::config::INTERVAL_MS;
 use crate::rpc::TenantRequest;
 use crate::stored::CONFIGURATION_PATH;
+use crate::timing::Timing;
 
 /// The author of changes that come from the primary.
 const PRIMARY: &str = "primary region";
@@ -65,16 +65,22 @@ impl TenantStore {
     /// See [`saturn_cluster::StandbyDocuments::derived_metrics`].
     pub(crate) async fn derived_metrics(&self) -> Vec<DerivedMetric> {
         let documents = self.state.lock().await.rules.clone();
+        let limits = self.store.limits(&self.tenant).unwrap_or_default();
 
         let mut metrics = BTreeSet::new();
         for ((namespace, _), document) in documents {
             let Some(group) = document.text.and_then(|text| parse_group(&text).ok()) else { continue };
-            let Schedule { interval_ms, phase_ms } =
-                Schedule::of(&self.tenant, &namespace, &group, INTERVAL_MS);
-            let phase_ms = phase_ms - group.offset_ms().unwrap_or(0);
-
-            let names = group.rules.iter().flat_map(Rule::written_metrics);
-            metrics.extend(names.map(|name| DerivedMetric { name: name.to_owned(), interval_ms, phase_ms }));
+            let timing = Timing::of(&self.tenant, &namespace, &group, &limits);
+            for rule in &group.rules {
+                let Schedule { interval_ms, phase_ms } = timing.of_rule(rule);
+                let phase_ms = phase_ms - group.offset_ms().unwrap_or(0);
+                let names = rule.written_metrics().into_iter();
+                metrics.extend(names.map(|name| DerivedMetric {
+                    name: name.to_owned(),
+                    interval_ms,
+                    phase_ms,
+                }));
+            }
         }
         Vec::from_iter(metrics)
     }

@@ -13,7 +13,7 @@ use saturn_model::{
 use saturn_promql::SampleValue;
 
 use super::ranges::Steps;
-use crate::rules::{DUPLICATE_SERIES, Rule, RuleGroup};
+use crate::rules::{DUPLICATE_SERIES, RecordedLabels, Rule, RuleGroup};
 
 /// Sums depend on the order of their terms. A smaller relative difference is no correction.
 const ROUNDING_ERROR: f64 = 1e-12;
@@ -35,11 +35,11 @@ impl RuleGroup {
         matrix: Vec<SeriesColumns>,
         all: &mut Results,
     ) -> Result<(), String> {
-        let added = self.labels_of(rule);
+        let mut recorded = RecordedLabels::new(self, rule);
         let mut new = Results::new();
         let mut counts = BTreeMap::<i64, usize>::new();
         for series in matrix {
-            let own = new.entry(self.recorded_labels(rule, &series.labels, &added)).or_default();
+            let own = new.entry(recorded.of(&series.labels)).or_default();
             for (time_ms, value) in samples_of(series) {
                 *counts.entry(time_ms).or_default() += 1;
                 if own.insert(time_ms, rule.recorded_value(value)).is_some() {

@@ -55,6 +55,9 @@ pub struct RuleAlert {
     pub state: AlertState,
     /// The evaluation time at which the alert was last sent to the Alertmanager.
     pub sent_at: Option<TimestampMs>,
+    /// Whether an [early evaluation](super::EarlyAlerts) has fired it, and no regular one has followed yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_early: bool,
 }
 
 /// The lifecycle state of an alert.
@@ -126,6 +129,7 @@ impl RuleAlert {
             active_at: eval_time,
             state: AlertState::Pending,
             sent_at: None,
+            is_early: false,
         }
     }
 

@@ -9,6 +9,7 @@ use saturn_promql::{SampleValue, VectorSample};
 use super::catch_up::{RANGE_DEPENDENT_FUNCTIONS, metrics_of};
 use super::evaluation::DUPLICATE_SERIES;
 use super::group::{Rule, RuleGroup, RuleKind};
+use super::recorded::RecordedLabels;
 use super::state::stale_marker;
 
 impl RuleGroup {
@@ -37,14 +38,12 @@ impl RuleGroup {
         range: RangeInclusive<TimestampMs>,
         step_ms: i64,
     ) -> Result<Vec<SeriesColumns>, String> {
-        let added = self.labels_of(rule);
+        let mut recorded = RecordedLabels::new(self, rule);
         let (mut series, mut previous) = (BTreeMap::new(), BTreeSet::new());
         let mut time = TimestampMs(range.start().0 - step_ms);
         while time <= *range.end() {
             let mut samples = results.remove(&time).unwrap_or_default();
-            samples
-                .iter_mut()
-                .for_each(|sample| sample.labels = self.recorded_labels(rule, &sample.labels, &added));
+            samples.iter_mut().for_each(|sample| sample.labels = recorded.of(&sample.labels));
             let current: BTreeSet<Labels> = samples.iter().map(|sample| sample.labels.clone()).collect();
             if current.len() < samples.len() {
                 return Err(DUPLICATE_SERIES.to_owned());

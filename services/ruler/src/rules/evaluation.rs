@@ -14,6 +14,7 @@ use saturn_promql::{SampleValue, Value, VectorSample};
 
 use super::alert::{AlertSample, RuleAlerts, advance, alert_series};
 use super::group::{AlertingOptions, Rule, RuleGroup, RuleKind};
+use super::recorded::{RecordedLabels, RecordedSeries};
 use super::state::{
     GroupChanges, GroupState, RuleHealth, RuleState, alert_bytes, alerts_bytes, series_bytes, stale_marker,
 };
@@ -117,6 +118,7 @@ pub struct GroupEvaluation<'a> {
     /// The memory of the group's state, if it is limited.
     memory: Option<&'a MemoryReservation>,
     holds_alerts: bool,
+    records: bool,
 }
 
 /// The progress of the current rule.
@@ -171,6 +173,7 @@ impl<'a> GroupEvaluation<'a> {
             template_results,
             memory: None,
             holds_alerts: false,
+            records: true,
         };
         new.begin_rule();
         new
@@ -187,6 +190,14 @@ impl<'a> GroupEvaluation<'a> {
     #[must_use]
     pub fn holding_alerts(self, holds_alerts: bool) -> Self {
         Self { holds_alerts, ..self }
+    }
+
+    /// With `false`, only the alerting rules are evaluated.
+    #[must_use]
+    pub fn recording(mut self, records: bool) -> Self {
+        self.records = records;
+        self.begin_rule();
+        self
     }
 
     /// The index of the rule that the next step belongs to, for timing. After the last rule, one more step
@@ -276,9 +287,12 @@ impl<'a> GroupEvaluation<'a> {
         self.begin_rule();
     }
 
-    /// Skips the rules that have already been evaluated for this time.
+    /// Skips the rules that are not due, or have already been evaluated for this time.
     fn begin_rule(&mut self) {
-        while self.after.rules.get(self.rule).is_some_and(|rule| rule.resumes_after >= Some(self.eval_time)) {
+        while let Some(rule) = self.group.rules.get(self.rule)
+            && (self.after.rules[self.rule].resumes_after >= Some(self.eval_time)
+                || !self.records && rule.kind == RuleKind::Recording)
+        {
             self.rule += 1;
         }
         self.mark_orphaned_series_stale();
@@ -306,21 +320,16 @@ impl<'a> GroupEvaluation<'a> {
         result: Vec<VectorSample>,
         expanded: Vec<(Labels, AlertSample)>,
     ) -> Result<Stage, RuleFailure> {
-        let mut samples = match &rule.kind {
-            RuleKind::Recording => {
-                let samples = self.record(rule, result).map_err(RuleFailure::Failed)?;
-                self.after.rules[self.rule].series =
-                    samples.iter().map(|sample| sample.labels.clone()).collect();
-                samples
+        let RuleKind::Alerting(alerting) = &rule.kind else {
+            return self.record(rule, result).map(Stage::Write).map_err(RuleFailure::Failed);
+        };
+        let mut samples = match self.expand(rule, alerting, &result, expanded)? {
+            ExpansionProgress::Complete(alert_samples) => {
+                self.update_alerts(alerting, alert_samples).map_err(RuleFailure::Failed)?
             }
-            RuleKind::Alerting(alerting) => match self.expand(rule, alerting, &result, expanded)? {
-                ExpansionProgress::Complete(alert_samples) => {
-                    self.update_alerts(alerting, alert_samples).map_err(RuleFailure::Failed)?
-                }
-                ExpansionProgress::NeedsQuery { text, expanded } => {
-                    return Ok(Stage::TemplateQuery { text, result, expanded });
-                }
-            },
+            ExpansionProgress::NeedsQuery { text, expanded } => {
+                return Ok(Stage::TemplateQuery { text, result, expanded });
+            }
         };
         let written: BTreeSet<&Labels> = samples.iter().map(|sample| &sample.labels).collect();
         let before = self.before.rules.get(self.rule).map(RuleState::written_series).unwrap_or_default();
@@ -329,21 +338,29 @@ impl<'a> GroupEvaluation<'a> {
         Ok(Stage::Write(samples))
     }
 
-    /// Builds the samples of a recording rule.
-    fn record(&self, rule: &Rule, result: Vec<VectorSample>) -> Result<Vec<VectorSample>, String> {
-        let added = self.group.labels_of(rule);
+    /// Updates the series of a recording rule, and returns their samples and the stale markers of those that have ended.
+    fn record(&mut self, rule: &Rule, mut samples: Vec<VectorSample>) -> Result<Vec<VectorSample>, String> {
         let added_bytes = self.group.added_bytes(rule);
-        self.grow_state_to(result.iter().map(|sample| series_bytes(&sample.labels) + added_bytes).sum())?;
-        let mut seen = BTreeSet::new();
-        let mut samples = Vec::with_capacity(result.len());
-        for VectorSample { labels, value, .. } in result {
-            let labels = self.group.recorded_labels(rule, &labels, &added);
-            if !seen.insert(labels.clone()) {
-                return Err(DUPLICATE_SERIES.into());
-            }
-            samples.push(VectorSample { labels, timestamp: self.time, value: rule.recorded_value(value) });
+        self.grow_state_to(samples.iter().map(|sample| series_bytes(&sample.labels) + added_bytes).sum())?;
+        let mut recorded = RecordedLabels::new(self.group, rule);
+        for sample in &mut samples {
+            let value = rule.recorded_value(sample.value.clone());
+            *sample = VectorSample { labels: recorded.of(&sample.labels), timestamp: self.time, value };
+        }
+
+        let series: RecordedSeries = samples.iter().map(|sample| sample.labels.clone()).collect();
+        if series.len() < samples.len() {
+            return Err(DUPLICATE_SERIES.into());
         }
         self.check_limit(samples.len(), "series")?;
+
+        let state = &mut self.after.rules[self.rule];
+        let ended = state.series.without(&series);
+        // An unchanged set stays shared with the earlier state, which saves comparing them again.
+        if !ended.is_empty() || series.len() != state.series.len() {
+            state.series = series;
+        }
+        samples.extend(ended.into_iter().map(|labels| stale_marker(labels, self.time)));
         Ok(samples)
     }
 

@@ -5,6 +5,9 @@
 //! - restricts range functions to series that have such a fresh sample;
 //! - replaces recorded series, which are not written meanwhile, with their rules' queries;
 //! - drops conditions that missing samples could satisfy, such as `absent(x)` or `sum(x) < 10`.
+//!
+//! An early evaluation has the usual lookback, so it only drops conditions. Its samples may be older than those of the
+//! regular evaluation, so it also drops those that depend on their age, and those that read recorded series.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,8 +48,23 @@ pub struct RecordingDefinition {
 
 /// Returns the query for provisional evaluations, or `None` if the rule must wait for complete data.
 pub fn fresh_query(query: &str, recorded: &RecordedMetrics) -> Option<String> {
-    let mut rewriter = Rewriter { recorded, nodes: 0, depth: 0 };
+    rewrite(query, Purpose::Provisional(recorded))
+}
+
+/// Returns the query for early evaluations, or `None` if the rule must wait for late samples.
+pub(super) fn early_query(query: &str, is_recorded: &dyn Fn(&str) -> bool) -> Option<String> {
+    rewrite(query, Purpose::Early { is_recorded })
+}
+
+fn rewrite(query: &str, purpose: Purpose<'_>) -> Option<String> {
+    let mut rewriter = Rewriter { purpose, nodes: 0, depth: 0 };
     Some(rewriter.visit(query, &parse(query).ok()?)?.text)
+}
+
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    Provisional(&'a RecordedMetrics),
+    Early { is_recorded: &'a dyn Fn(&str) -> bool },
 }
 
 /// The direction in which missing samples distort a value. Samples are assumed not to be negative.
@@ -117,7 +135,7 @@ impl Rewritten {
 }
 
 struct Rewriter<'a> {
-    recorded: &'a RecordedMetrics,
+    purpose: Purpose<'a>,
     nodes: usize,
     depth: usize,
 }
@@ -143,6 +161,10 @@ impl Rewriter<'_> {
             let side = children.pop().filter(|side| is_union && !side.metrics.is_empty())?;
             return Some(Rewritten { bias: Bias::Unknown, ..side });
         }
+        let is_early = matches!(self.purpose, Purpose::Early { .. });
+        if is_early && depends_on_age(expr, &children) {
+            return None;
+        }
         let mut all = Rewritten::splice(query, expr, &children)?;
         match &expr.kind {
             ExprKind::VectorSelector(selector) => return self.selector(all.text, selector, None),
@@ -156,7 +178,9 @@ impl Rewriter<'_> {
             }
             ExprKind::Call(call) => {
                 all.bias = call_bias(call, all.bias)?;
-                if let Some(fresh) = children.iter().find_map(|child| child.fresh_series.as_ref()) {
+                if !is_early
+                    && let Some(fresh) = children.iter().find_map(|child| child.fresh_series.as_ref())
+                {
                     all.text = format!("({} and {fresh})", all.text);
                 }
             }
@@ -177,7 +201,13 @@ impl Rewriter<'_> {
     ) -> Option<Rewritten> {
         let (metric, is_current) =
             (metric_of(&selector.matchers).unwrap_or_default(), ends_now(&selector.time));
-        let mut all = match self.recorded.get(metric).filter(|_| is_current) {
+        let definitions = match self.purpose {
+            Purpose::Provisional(recorded) => recorded.get(metric),
+            // A selector without a name may match recorded series too.
+            Purpose::Early { is_recorded } if metric.is_empty() || is_recorded(metric) => return None,
+            Purpose::Early { .. } => None,
+        };
+        let mut all = match definitions.filter(|_| is_current) {
             Some(definitions) => {
                 let mut all = self.recompute(definitions, &selector.matchers)?;
                 if let Some(range) = range {
@@ -231,6 +261,18 @@ impl Rewriter<'_> {
             all.push(&part);
         }
         (!all.text.is_empty()).then(|| Rewritten { text: all.text + ")", ..all })
+    }
+}
+
+/// Whether an operation can give another value only because some of its input is a few seconds old: it reads the clock,
+/// or compares series whose senders may have different delays.
+fn depends_on_age(expr: &Expr, operands: &[Rewritten]) -> bool {
+    match &expr.kind {
+        ExprKind::Call(call) => matches!(call.function.name, "time" | "timestamp"),
+        ExprKind::Binary(binary) if binary.op == BinaryOp::Subtract || binary.op.is_comparison() => {
+            operands.iter().all(|operand| !operand.metrics.is_empty())
+        }
+        _ => false,
     }
 }
 

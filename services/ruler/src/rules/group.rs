@@ -7,7 +7,7 @@ mod relabeling;
 use std::collections::BTreeMap;
 
 use saturn_formats::yaml::tree::Position;
-use saturn_model::{Labels, LabelsBuilder, METRIC_NAME};
+use saturn_model::LabelsBuilder;
 use saturn_promql::{format_duration, parse};
 use serde::{Serialize, Serializer};
 
@@ -22,6 +22,9 @@ pub struct RuleGroup {
     /// The evaluation interval, if the group sets one.
     #[serde(rename = "interval", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub interval_ms: Option<i64>,
+    /// The evaluation interval of the alerting rules, if the group sets one.
+    #[serde(rename = "alert_interval", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
+    pub alert_interval_ms: Option<i64>,
     /// The offset that is subtracted from the evaluation time for queries and samples, if the group sets one.
     #[serde(rename = "query_offset", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub query_offset_ms: Option<i64>,
@@ -131,27 +134,15 @@ impl RuleGroup {
         !self.has_sources() || self.merge_tenants
     }
 
+    /// Whether rules may write a metric. Those of other groups are known by their colons.
+    pub(super) fn may_be_recorded(&self, metric: &str) -> bool {
+        metric.contains(':') || self.rules.iter().any(|rule| rule.written_metrics().contains(&metric))
+    }
+
     /// The labels that a rule adds to its result: its own, and those of the group that it does not set.
     pub fn labels_of<'a>(&'a self, rule: &'a Rule) -> BTreeMap<&'a str, &'a str> {
         let pairs = self.labels.iter().chain(&rule.labels);
         pairs.map(|(name, value)| (name.as_str(), value.as_str())).collect()
-    }
-
-    /// The labels of the series that a recording rule writes for a result. `added` is
-    /// [`RuleGroup::labels_of`] the rule.
-    pub(crate) fn recorded_labels(
-        &self,
-        rule: &Rule,
-        result: &Labels,
-        added: &BTreeMap<&str, &str>,
-    ) -> Labels {
-        let mut labels = result.to_builder();
-        labels.set(METRIC_NAME, &rule.name);
-        for (name, value) in added {
-            labels.set(name, value);
-        }
-        self.add_external_labels(&mut labels);
-        labels.build()
     }
 
     pub(super) fn add_external_labels(&self, labels: &mut LabelsBuilder) {

@@ -65,14 +65,12 @@ impl RuleGroup {
         if self.is_shadow { hash(&("shadow", parts)) } else { hash(parts) }
     }
 
-    /// Whether a rule may fire only because shadow mode records nothing. The metrics of other groups are known by their colons.
+    /// Whether a rule may fire only because shadow mode records nothing.
     fn may_miss_recordings(&self, rule: &Rule) -> bool {
         let Ok(expr) = saturn_promql::parse(&rule.query) else { return false };
-        let is_recorded =
-            |name: &str| name.contains(':') || self.recording_rules().any(|rule| rule.name == name);
         let mut matchers = expr.selectors().into_iter().flatten();
         tests_absence(&expr)
-            && matchers.any(|matcher| matcher.name() == METRIC_NAME && is_recorded(matcher.value()))
+            && matchers.any(|matcher| matcher.name() == METRIC_NAME && self.may_be_recorded(matcher.value()))
     }
 
     /// The keys of the metrics that a rule writes.
@@ -194,7 +192,7 @@ impl GroupState {
             let Some(state) = state else { continue };
             if rule.kind == RuleKind::Recording && added.contains(&name_of(rule)) && !from.is_shadow {
                 // Only its labels have changed. Sums would count both versions until the old series end.
-                self.orphaned_series.extend(state.series);
+                self.orphaned_series.extend(state.series.iter().cloned());
             } else {
                 removed.group.rules.push(rule.clone());
                 removed.state.rules.push(state);

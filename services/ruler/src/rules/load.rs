@@ -39,7 +39,8 @@ const GROUP_KEYS: [&str; 12] = [
 ];
 const RULE_KEYS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
 /// Group keys that Prometheus lacks: first Saturn's, and then vmalert's.
-const EXTENSION_KEYS: [&str; 16] = [
+const EXTENSION_KEYS: [&str; 17] = [
+    "alert_interval",
     "external_labels",
     "input_filter",
     "alert_relabel_configs",
@@ -345,6 +346,13 @@ impl Decoder {
         }
         if group.phase_ms.is_some() && group.phase_ms >= group.interval_ms {
             self.add_error(node.at, "eval_offset requires an interval that is longer than the offset");
+        }
+
+        if group.interval_ms.zip(group.alert_interval_ms).is_some_and(|(all, alerts)| all % alerts != 0) {
+            self.add_error(node.at, "interval must be a multiple of alert_interval");
+        }
+        if group.is_recomputed && group.alert_interval_ms.is_some() {
+            self.add_error(node.at, "alert_interval cannot be combined with recompute");
         }
 
         group.rules = read.rules.iter().map(|rule| rule.rule(group)).collect();

@@ -44,6 +44,25 @@ impl Schedule {
         Self { interval_ms, phase_ms: phase.cast_signed() }
     }
 
+    /// The schedule that has the same times, and more in between so that they are at most `interval_ms` apart. If that
+    /// does not divide the interval, their greatest common divisor applies, unless it is below a second.
+    #[must_use]
+    pub fn divided(self, interval_ms: i64) -> Self {
+        let (mut divisor, mut rest) = (self.interval_ms, interval_ms.min(self.interval_ms));
+        while rest > 0 {
+            (divisor, rest) = (rest, divisor % rest);
+        }
+        if divisor < interval_ms.min(1000) {
+            return self;
+        }
+        Self { interval_ms: divisor, phase_ms: self.phase_ms % divisor }
+    }
+
+    /// Whether `time` is an evaluation time.
+    pub fn includes(&self, time: TimestampMs) -> bool {
+        self.at_or_before(time) == time
+    }
+
     /// The latest evaluation time at or before `time`.
     pub fn at_or_before(&self, time: TimestampMs) -> TimestampMs {
         TimestampMs(time.0 - (time.0 - self.phase_ms).rem_euclid(self.interval_ms))
@@ -81,6 +100,18 @@ mod tests {
         );
         let MissedEvaluations { times, gap } = schedule.missed(minute(0), minute(100));
         assert_eq!((times.len(), times[0], gap), (60, minute(41), Some((minute(1), minute(40)))));
+    }
+
+    #[test]
+    fn a_divided_schedule_keeps_its_times() {
+        let schedule = Schedule { interval_ms: 15_000, phase_ms: 7_250 };
+        for (wanted_ms, interval_ms) in
+            [(1000, 1000), (500, 500), (10_000, 5000), (1001, 15_000), (40_000, 15_000)]
+        {
+            let divided = schedule.divided(wanted_ms);
+            assert_eq!(divided.interval_ms, interval_ms, "{wanted_ms}");
+            assert!(divided.includes(TimestampMs(22_250)));
+        }
     }
 
     proptest! {

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::alert::{AlertState, RuleAlert, RuleAlerts, alert_series};
 use super::group::RuleGroup;
+use super::recorded::RecordedSeries;
 use super::serial;
 
 /// A provisional evaluation recomputes recorded series, so it can fire an alert earlier than a regular one,
@@ -42,9 +43,9 @@ pub struct RuleState {
     pub alerts: RuleAlerts,
     /// The series that a recording rule wrote in its last successful evaluation.
     #[serde(with = "serial::label_sets")]
-    pub series: BTreeSet<Labels>,
-    /// Alerts that fired in a [provisional evaluation](super::ProvisionalState). Each joins `alerts` when the
-    /// regular evaluations confirm it.
+    pub series: RecordedSeries,
+    /// Alerts that fired in a [provisional](super::ProvisionalState) or an [early](super::EarlyAlerts) evaluation.
+    /// Each joins `alerts` when the regular evaluations confirm it.
     #[serde(default, serialize_with = "alerts_to_rows", deserialize_with = "alerts_from_rows")]
     pub provisional: RuleAlerts,
     /// The group skips the rule up to this time, because it has been evaluated that far before a move.
@@ -147,15 +148,21 @@ impl RuleState {
         is_in_result: impl Fn(&Labels) -> bool,
     ) {
         let is_due = |labels: &Labels, alert: &mut RuleAlert| {
-            let is_found = is_in_result(labels)
+            let is_decided = alert.is_early
+                || is_in_result(labels)
                 || self.alerts.get(labels).is_some_and(|regular| regular.state.is_active());
             alert
                 .state
-                .has_fired_by(TimestampMs(eval_time.0 - if is_found { 0 } else { CONFIRMATION_MS_MAX }))
+                .has_fired_by(TimestampMs(eval_time.0 - if is_decided { 0 } else { CONFIRMATION_MS_MAX }))
         };
-        for (labels, alert) in self.provisional.extract_if(.., is_due).collect::<Vec<_>>() {
-            if !self.alerts.get(&labels).is_some_and(|regular| regular.state.is_firing()) {
-                self.alerts.insert(labels, alert);
+        for (labels, mut alert) in self.provisional.extract_if(.., is_due).collect::<Vec<_>>() {
+            let regular = self.alerts.get(&labels).filter(|regular| regular.state.is_active());
+            // An early evaluation looks back no further than `for`.
+            if let Some(regular) = regular.filter(|_| alert.is_early) {
+                alert.active_at = alert.active_at.min(regular.active_at);
+            }
+            if !regular.is_some_and(|regular| regular.state.is_firing()) {
+                self.alerts.insert(labels, RuleAlert { is_early: false, ..alert });
             }
         }
     }
@@ -195,10 +202,9 @@ impl GroupState {
         };
         for (rule, (old, new)) in before.rules.iter().zip(&self.rules).enumerate() {
             changes.alerts.extend(changed_alerts(rule, &old.alerts, &new.alerts));
-            let change =
-                |is_written| move |labels: &Labels| SeriesChange { rule, labels: labels.clone(), is_written };
-            changes.series.extend(new.series.difference(&old.series).map(change(true)));
-            changes.series.extend(old.series.difference(&new.series).map(change(false)));
+            let change = |is_written| move |labels| SeriesChange { rule, labels, is_written };
+            changes.series.extend(new.series.without(&old.series).into_iter().map(change(true)));
+            changes.series.extend(old.series.without(&new.series).into_iter().map(change(false)));
             let confirmed = old.provisional.keys().filter(|labels| !new.provisional.contains_key(*labels));
             changes.confirmed.extend(confirmed.map(|labels| (rule, labels.clone())));
             if old.health != new.health {

@@ -3,6 +3,7 @@
 
 mod alertmanager;
 mod driver;
+mod early;
 mod fuzz;
 mod handover;
 mod properties;

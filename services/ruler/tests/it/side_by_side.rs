@@ -42,7 +42,8 @@ fn external_labels_never_replace_a_label() {
     let group = group("external_labels: {site: eu}", rules);
     let mut state = state_after(&group, &["x", "x{site='own'}"]);
 
-    assert_eq!(Vec::from_iter(state.rules[0].series.iter().filter_map(|one| one.get("site"))), ["eu", "own"]);
+    let series = state.rules[0].written_series();
+    assert_eq!(Vec::from_iter(series.iter().filter_map(|one| one.get("site"))), ["eu", "own"]);
     let alerts = sent(&group, &mut state);
     assert_eq!(Vec::from_iter(alerts.iter().map(|alert| &alert.labels["site"])), ["eu", "own"]);
     assert!(alerts.iter().all(|alert| alert.annotations["a"] == "eu"));

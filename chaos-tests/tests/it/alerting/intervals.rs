@@ -1,0 +1,114 @@
+//! Tests when rules are evaluated: the tenant's interval, `alert_interval`, and alerts that fire ahead of late samples.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::remote_write::Series;
+use saturn_chaos_tests::{Cluster, Endpoint, eventually, now_ms};
+
+use super::{WebhookReceiver, configure, set_rules};
+
+const LIMIT: Duration = Duration::from_secs(90);
+
+/// The milliseconds between the last three samples of a series.
+async fn last_gaps(endpoint: &Endpoint, selector: &str) -> Result<Vec<i64>> {
+    let result = endpoint.query(&format!("{selector}[5m]"), now_ms()).await?;
+    let values =
+        result.series().first().and_then(|series| series["values"].as_array()).context("no samples")?;
+    let times =
+        values.iter().rev().take(3).filter_map(|pair| Some((pair[0].as_f64()? * 1000.0).round() as i64));
+    Ok(Vec::from_iter(times).windows(2).map(|pair| pair[0] - pair[1]).collect())
+}
+
+async fn until_gaps(endpoint: &Endpoint, selector: &str, gap_ms: i64) -> Result<()> {
+    eventually(&format!("{selector} has a sample each {gap_ms} ms"), LIMIT, async || {
+        let gaps = last_gaps(endpoint, selector).await?;
+        ensure!(gaps == [gap_ms; 2], "{gaps:?}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn running_groups_and_subqueries_follow_the_tenants_intervals() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let endpoint = cluster.endpoint(0, "team");
+    let steps = "count_over_time(vector(1)[10m:])";
+    ensure!(endpoint.query(steps, now_ms()).await?.single()? == "40");
+    let rules = format!("[{{record: steps, expr: '{steps}'}}, {{alert: Always, expr: vector(1)}}]");
+    set_rules(&endpoint, "ns", &format!("{{name: g, rules: {rules}}}")).await?;
+
+    cluster.saturnctl(0, &["tenant", "set", "--tenant=team", "evaluation_interval=3s"])?;
+    until_gaps(&endpoint, "ALERTS", 3000).await?;
+    ensure!(endpoint.query("steps", now_ms()).await?.single()? == "200");
+    ensure!(cluster.endpoint(0, "other").query(steps, now_ms()).await?.single()? == "40");
+    endpoint.get("/api/v1/rules", &[]).await?.check(200, r#""interval":3,"#)?;
+    let active_since = endpoint.query("ALERTS_FOR_STATE", now_ms()).await?.single()?.to_owned();
+
+    cluster.saturnctl(0, &["tenant", "set", "--tenant=team", "alert_interval=1s"])?;
+    until_gaps(&endpoint, "ALERTS", 1000).await?;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    ensure!(last_gaps(&endpoint, "steps").await? == [3000; 2]);
+    ensure!(endpoint.query("ALERTS_FOR_STATE", now_ms()).await?.single()? == active_since);
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_threshold_fires_ahead_of_late_samples_and_absence_waits_for_them() -> Result<()> {
+    const DELAY_MS: i64 = 28_000;
+    let cluster = Cluster::start(1).await?;
+    let endpoint = cluster.endpoint(0, "team");
+    let webhook = WebhookReceiver::start().await?;
+    configure(&endpoint, &webhook.config()).await?;
+    let write = async |name: &str, time_ms: i64, value: f64| {
+        endpoint.write(&[Series::new(&[("__name__", name)], &[(time_ms, value)])]).await?.check(204, "")
+    };
+    write("slow", now_ms() - DELAY_MS, 1.0).await?;
+
+    let rules = "[{alert: High, expr: load > 5, for: 2s}, {alert: Gone, expr: absent(load)}]";
+    write("load", now_ms() - DELAY_MS, 0.0).await?;
+    set_rules(&endpoint, "ns", &format!("{{name: g, alert_interval: 1s, rules: {rules}}}")).await?;
+    let rules_have = async |text| endpoint.get("/api/v1/rules", &[]).await?.check(200, text);
+    eventually("the rules are evaluated", LIMIT, async || rules_have(r#""health":"ok""#).await.map(Some))
+        .await?;
+    // The node measures the delays soon after it has loaded the first rule.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+
+    let start_ms = now_ms();
+    write("load", start_ms, 9.0).await?;
+    let first = async |is_firing: bool| {
+        let found = async || Ok(webhook.received().into_iter().find(|alert| alert.is_firing == is_firing));
+        eventually("a notification arrives", LIMIT, found).await
+    };
+    first(true).await?;
+    rules_have(r#""state":"firing""#).await?;
+    ensure!(endpoint.query("ALERTS", now_ms()).await?.is_empty(), "a regular evaluation has fired the alert");
+
+    // The series seems to end, until a late sample continues it.
+    let end_ms = now_ms();
+    write("load", end_ms, f64::from_bits(saturn_model::STALE_NAN_BITS)).await?;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    write("load", end_ms + 1, 0.0).await?;
+    ensure!(first(false).await?.at_ms - end_ms >= DELAY_MS, "the resolution has not waited");
+    ensure!(
+        webhook.transitions() == [("High".to_owned(), vec![true, false])].into(),
+        "{:?}",
+        webhook.transitions()
+    );
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn invalid_alert_intervals_are_rejected() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    for (keys, error) in [
+        ("interval: 15s, alert_interval: 2s", "interval must be a multiple of alert_interval"),
+        ("alert_interval: 100ms", "rule_interval_min"),
+        ("alert_interval: 1s, recompute: true", "cannot be combined with recompute"),
+    ] {
+        let group = format!("{{name: g, {keys}, rules: [{{alert: A, expr: up == 0}}]}}");
+        let outcome = set_rules(&cluster.endpoint(0, "team"), "ns", &group).await;
+        ensure!(outcome.as_ref().is_err_and(|found| found.to_string().contains(error)), "{outcome:?}");
+    }
+    cluster.finish().await
+}

@@ -1,0 +1,139 @@
+//! Tests the early evaluations that run ahead of the wait for late samples.
+
+use proptest::prelude::*;
+use saturn_model::{Labels, TimestampMs};
+use saturn_promql::promqltest::TestStore;
+use saturn_ruler::rules::{AlertState, EarlyAlerts, GroupState, RuleGroup, Schedule, parse_group};
+
+use crate::driver::evaluate_group;
+
+const TICKS: Schedule = Schedule { interval_ms: 1000, phase_ms: 0 };
+
+fn group(expr: &str, for_seconds: i64) -> RuleGroup {
+    let alert = serde_json::json!({"alert": "A", "expr": expr, "for": format!("{for_seconds}s")});
+    parse_group(&format!("{{name: g, rules: [{alert}, {{record: own, expr: '1'}}]}}")).expect("valid")
+}
+
+/// A store in which `x` has these values at the seconds 0, 1, 2 and so on.
+fn store(values: &[f64]) -> TestStore {
+    let mut store = TestStore::default();
+    let labels = Labels::from_pairs([("__name__", "x")]).expect("valid");
+    store.insert(labels, (0..).step_by(1000).zip(values.iter().copied()).collect());
+    store
+}
+
+/// A group whose regular evaluations are some seconds behind its early ones.
+struct Server {
+    group: RuleGroup,
+    early: EarlyAlerts,
+    regular: GroupState,
+}
+
+impl Server {
+    fn new(for_seconds: i64) -> Self {
+        let group = group("x > 0", for_seconds);
+        Self { early: EarlyAlerts::new(&group, TICKS), regular: GroupState::new(&group), group }
+    }
+
+    fn evaluate(&mut self, second: i64, values: &[f64]) {
+        self.regular =
+            evaluate_group(&self.group, &self.regular, TimestampMs(second * 1000), &mut store(values)).0;
+    }
+
+    /// Returns whether the alert begins to fire, or `None` if no query has run.
+    fn evaluate_early(&mut self, second: i64, values: &[f64]) -> Option<bool> {
+        let at = TimestampMs(second * 1000);
+        let mut state = self.early.begin(&self.regular, self.regular.last_evaluation?, at)?;
+        while state.last_evaluation < Some(at) {
+            let tick = TICKS.next_after(state.last_evaluation?);
+            state = evaluate_group(&self.group, &state, tick, &mut store(values)).0;
+        }
+        let fired = self.early.finish(state, &self.regular);
+        Some(!self.regular.add_early_alerts(fired).is_empty())
+    }
+
+    fn alert(&self) -> Option<(AlertState, TimestampMs)> {
+        self.regular.rules[0].alerts.values().next().map(|alert| (alert.state, alert.active_at))
+    }
+}
+
+#[test]
+fn only_conditions_that_late_samples_cannot_cause_run_early() {
+    let early = |expr| EarlyAlerts::new(&group(expr, 0), TICKS).query(0).map(str::to_owned);
+    for expr in ["up == 0", "free / size < 0.1", "sum(rate(x[5m])) > 1", "1 - free / size > 0.9"] {
+        assert_eq!(early(expr).as_deref(), Some(expr));
+    }
+    assert_eq!(early("up == 0 or absent(up)").as_deref(), Some("up == 0"));
+
+    for expr in [
+        "absent(up)",
+        "sum(up) < 3",
+        "rate(x[5m]) == 0",
+        "time() - seen > 120",
+        "produced - consumed > 100",
+        "x == x offset 1m",
+        "job:errors:rate5m > 1",
+        "own > 1",
+        "ALERTS",
+        "{job='a'} > 1",
+    ] {
+        assert_eq!(early(expr), None, "{expr}");
+    }
+}
+
+#[test]
+fn a_rule_runs_early_only_when_its_for_can_end() {
+    let mut server = Server::new(10);
+    let outcomes = (0..9).map(|second| {
+        server.evaluate(second, &[1.0]);
+        server.evaluate_early(second + 3, &[1.0])
+    });
+    assert_eq!(Vec::from_iter(outcomes)[5..], [None, None, Some(true), Some(false)]);
+}
+
+#[test]
+fn an_early_alert_that_late_samples_refute_resolves_at_its_own_time() {
+    let mut server = Server::new(0);
+    server.evaluate(0, &[0.0]);
+    assert_eq!(server.evaluate_early(3, &[0.0, 1.0]), Some(true));
+    assert!(
+        server.regular.clone().with_early_alerts().rules[0]
+            .alerts
+            .values()
+            .all(|alert| alert.state.is_firing())
+    );
+
+    server.evaluate(3, &[0.0, 1.0, 0.0]);
+    let at = TimestampMs(3000);
+    assert_eq!(server.alert(), Some((AlertState::Resolved { fired_at: at, at }, at)));
+    assert!(server.regular.rules[0].provisional.is_empty());
+}
+
+proptest! {
+    #[test]
+    fn early_alerts_fire_when_the_regular_ones_will_and_change_none(
+        runs in prop::collection::vec(1_usize..9, 2..10),
+        for_seconds in 0_i64..7,
+        wait in 1_i64..6,
+    ) {
+        let values = Vec::from_iter(runs.iter().enumerate().flat_map(|(run, length)| vec![(run % 2) as f64; *length]));
+        let mut plain = Server::new(for_seconds);
+        let expected = Vec::from_iter((0..80).map(|second| {
+            plain.evaluate(second, &values);
+            plain.alert()
+        }));
+        let is_firing = |second: i64| expected[second as usize].is_some_and(|(state, _)| state.is_firing());
+
+        let mut server = Server::new(for_seconds);
+        for second in 0..70 {
+            server.evaluate(second, &values);
+            prop_assert_eq!(server.alert(), expected[second as usize], "second {}", second);
+
+            let now = second + wait;
+            let fires = server.evaluate_early(now, &values) == Some(true);
+            prop_assert!(!fires || is_firing(now), "second {}", now);
+            let is_known = server.regular.rules[0].all_alerts().any(|alert| alert.state.is_firing());
+            prop_assert!(is_known || !is_firing(now), "second {}", now);
+        }
+    }
+}
