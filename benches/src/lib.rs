@@ -30,6 +30,7 @@ mod tier_sizes;
 mod unit_costs;
 mod usage;
 mod victoria_metrics_cluster;
+mod vmalert;
 
 pub use backfill::{BackfillCost, BackfillResult, measure_backfill};
 pub use comparison_table::{Better, ComparisonTable};
@@ -49,3 +50,4 @@ pub use tier_sizes::measure_tier_sizes;
 pub use unit_costs::{Observation, UnitCosts};
 pub use usage::process_cpu_seconds;
 pub use victoria_metrics_cluster::VictoriaMetricsCluster;
+pub use vmalert::Vmalert;

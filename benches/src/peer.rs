@@ -27,7 +27,7 @@ const BASIC_AUTHORIZATION: &str = "Basic YmVuY2g6c2VjcmV0";
 pub enum PeerKind {
     /// The server of the Debian package `victoria-metrics`.
     VictoriaMetrics,
-    /// The server of the Debian package `prometheus`, with its remote-write receiver.
+    /// Prometheus 3 from Debian unstable, with its remote-write receiver.
     Prometheus,
 }
 
@@ -105,11 +105,14 @@ impl Peer {
         self.process.pid()
     }
 
+    pub(crate) fn evaluates_rules(&self) -> bool {
+        self.kind == PeerKind::Prometheus
+    }
+
     /// Loads these rule groups into Prometheus.
     pub async fn set_rules(&self, groups: &[String]) -> Result<()> {
-        ensure!(self.kind == PeerKind::Prometheus, "{} evaluates no rules", self.name());
-        let indented = groups.iter().map(|group| format!("- {}\n", group.trim_end().replace('\n', "\n  ")));
-        fs::write(self.dir.path().join("rules.yml"), format!("groups:\n{}", indented.collect::<String>()))?;
+        ensure!(self.evaluates_rules(), "{} evaluates no rules", self.name());
+        write_rule_file(self.dir.path(), groups)?;
         let response = self.endpoint().post_form("/-/reload", &[]).await?;
         ensure!(response.status == 200, "the rules were rejected: {}", response.text);
         Ok(())
@@ -203,7 +206,15 @@ pub(crate) async fn wait_ready(process: &mut Process, endpoint: &Endpoint, path:
     .await
 }
 
-fn new_dir() -> Result<TempDir> {
+/// Writes rule groups into `rules.yml` in a directory, and returns its path.
+pub(crate) fn write_rule_file(dir: &Path, groups: &[String]) -> Result<PathBuf> {
+    let indented = groups.iter().map(|group| format!("- {}\n", group.trim_end().replace('\n', "\n  ")));
+    let path = dir.join("rules.yml");
+    fs::write(&path, format!("groups:\n{}", indented.collect::<String>()))?;
+    Ok(path)
+}
+
+pub(crate) fn new_dir() -> Result<TempDir> {
     Ok(tempfile::Builder::new().prefix("saturn-bench-peer-").tempdir()?)
 }
 
@@ -229,7 +240,7 @@ fn spawn(kind: PeerKind, dir: &Path, address: &str, flags: &[String]) -> Result<
             ],
         ),
         PeerKind::Prometheus => (
-            "prometheus",
+            "prometheus3",
             vec![
                 format!("--storage.tsdb.path={}", data.display()),
                 format!("--web.listen-address={address}"),

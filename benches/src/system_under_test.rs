@@ -23,7 +23,7 @@ pub enum PeerSystem {
     VictoriaMetrics,
     /// The cluster version with three replicas: the binaries in the directory `VICTORIA_METRICS_CLUSTER`.
     VictoriaMetricsCluster,
-    /// Debian's Prometheus.
+    /// Prometheus 3.
     Prometheus,
 }
 
@@ -167,6 +167,15 @@ impl SystemUnderTest {
         match self {
             Self::PeerCluster(cluster) => vec![cluster.query_endpoint()],
             Self::Saturn(_) | Self::Peer(_) => self.endpoints(),
+        }
+    }
+
+    /// Whether the system evaluates rules itself.
+    pub fn evaluates_rules(&self) -> bool {
+        match self {
+            Self::Saturn(_) => true,
+            Self::Peer(peer) => peer.evaluates_rules(),
+            Self::PeerCluster(_) => false,
         }
     }
 

@@ -86,7 +86,7 @@ enum Benchmark {
     Restart(restart::Options),
     /// Idle cost of many shards, and time to elect new leaders.
     Ring(ring::Options),
-    /// CPU time of rules, compared with Prometheus.
+    /// CPU time of rules, compared with Prometheus and vmalert.
     Rules(rules::Options),
     /// Cost of writes and small queries in clusters of 3 to 48 nodes.
     Scale(scale::Options),

@@ -1,169 +1,199 @@
-//! `rules` benchmark: CPU time of evaluating 1,000 rules over 100,000 series every 15 seconds, on three
-//! Saturn nodes and on one Prometheus.
+//! `rules` benchmark: CPU time of a rule set on the reference workload, beside Prometheus and vmalert.
 //!
-//! Both receive the same samples at the same times, first without the rules and then with them. The
-//! difference is reported. Run it with `make bench NAME=rules`.
-use std::fmt::Write as _;
-use std::sync::Arc;
+//! All systems receive the same samples at the same times, first without the rules and then with them. The difference is
+//! reported. Run it with `make bench NAME=rules`.
+
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use saturn_benches::{
-    Load, LoadOptions, PeerKind, SCRAPE_INTERVAL_MS, SystemUnderTest, describe_machine, send_all,
-};
-use saturn_chaos_tests::{QueryResponse, now_ms};
+use futures::future::try_join_all;
+use saturn_benches::{PeerSystem, SystemUnderTest, Vmalert, describe_machine};
+use saturn_chaos_tests::now_ms;
+use saturn_chaos_tests::workload::{HOUR_MS, MINUTE_MS, Workload, WorkloadSeries, deliver, write_requests};
+use serde_json::{Value, json};
 
-/// Samples per series that exist before the measurement begins: five minutes' worth.
-const HISTORY_ROUNDS: usize = 21;
-/// Rounds after loading the rules that are excluded from the measurement.
+const INTERVAL_MS: i64 = 15_000;
+/// The longest time for which Prometheus holds a sample before it sends it.
+const BATCH_MS: i64 = 5000;
+const HISTORY_MS: i64 = 20 * MINUTE_MS;
+/// Intervals after loading the rules that are excluded from the measurement.
 const WARM_UP_ROUNDS: usize = 4;
-const RULES_PER_GROUP: usize = 10;
-/// Number of distinct `team` label values in the load.
-const TEAMS: usize = 17;
-const METRICS: usize = 50;
-/// Maximum relative difference between the query results of the two systems.
-const DIFFERENCE_MAX: f64 = 0.01;
+/// The largest relative difference between the numbers of recorded series. Pods come and go during the comparison.
+const DIFFERENCE_MAX: f64 = 0.15;
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Rules, in groups of ten.
-    #[arg(long, default_value_t = 1000)]
-    rules: usize,
-    /// Series, with a sample each 15 seconds.
-    #[arg(long, default_value_t = 100_000)]
-    series: usize,
+    /// A rule file or a PrometheusRule manifest, such as that of the Kubernetes mixin. Without it, each namespace gets a
+    /// group of ten small rules.
+    #[arg(long)]
+    rules: Option<PathBuf>,
+    /// The size of the workload. Scale 1 has 10,000 containers in 100 namespaces.
+    #[arg(long, default_value_t = 0.5)]
+    scale: f64,
     /// Intervals of 15 seconds to measure without the rules, and as many with them.
-    #[arg(long, default_value_t = 8)]
+    #[arg(long, default_value_t = 6)]
     rounds: usize,
+    /// Sizes of the clusters to measure.
+    #[arg(long, num_args = 0.., default_values_t = [1, 3])]
+    nodes: Vec<usize>,
+    /// Peers to measure. vmalert evaluates the rules of VictoriaMetrics.
+    #[arg(long, num_args = 0.., default_values = ["prometheus", "victoria-metrics"])]
+    peer: Vec<PeerSystem>,
 }
 
-/// A load that is consumed in scrape rounds.
-struct Rounds {
-    load: Load,
-    per_round: usize,
-    next: usize,
+/// A system, and the process that evaluates its rules if it does not do so itself.
+struct Contestant {
+    system: SystemUnderTest,
+    vmalert: Option<Vmalert>,
 }
 
-impl Rounds {
-    fn take(&mut self, rounds: usize) -> Arc<Load> {
-        let first = self.next * self.per_round;
-        self.next += rounds;
-        let requests = self.load.requests[first..self.next * self.per_round].to_vec();
-        Arc::new(Load { requests, metrics: Vec::new(), ..self.load })
+impl Contestant {
+    async fn set_rules(&mut self, groups: &[String]) -> Result<()> {
+        if self.system.evaluates_rules() {
+            return self.system.set_rules(groups).await;
+        }
+        self.vmalert = Some(Vmalert::start(&self.system, groups).await?);
+        Ok(())
+    }
+
+    fn cpu_seconds(&self) -> Result<f64> {
+        Ok(self.system.cpu_seconds()? + self.vmalert.as_ref().map_or(Ok(0.0), Vmalert::cpu_seconds)?)
+    }
+
+    async fn recorded_series(&self) -> Result<f64> {
+        let query = r#"count(last_over_time({__name__=~".+:.+"}[30s]))"#;
+        let result = self.system.query_endpoints()[0].query(query, now_ms() - MINUTE_MS).await?;
+        Ok(result.single().with_context(|| self.system.name())?.parse()?)
+    }
+}
+
+/// Sends the workload to all systems.
+struct Scrapes {
+    series: Vec<WorkloadSeries>,
+    sent_until_ms: i64,
+}
+
+impl Scrapes {
+    async fn send_until(&mut self, contestants: &[Contestant], until_ms: i64) -> Result<()> {
+        let requests = write_requests(&self.series, self.sent_until_ms..until_ms, None);
+        self.sent_until_ms = until_ms;
+        let sending = contestants.iter().map(async |one| deliver(&one.system.endpoints(), &requests).await);
+        try_join_all(sending).await.map(drop)
+    }
+
+    /// Sends some intervals in real time, and returns the share of a core that each system used meanwhile.
+    async fn measure(&mut self, contestants: &[Contestant], rounds: usize) -> Result<Vec<f64>> {
+        let cpu = || contestants.iter().map(Contestant::cpu_seconds).collect::<Result<Vec<f64>>>();
+        let before = cpu()?;
+        let start_ms = now_ms();
+        let length_ms = i64::try_from(rounds)? * INTERVAL_MS;
+        for batch in 1..=length_ms / BATCH_MS {
+            self.send_until(contestants, now_ms()).await?;
+            let pause_ms = start_ms + batch * BATCH_MS - now_ms();
+            tokio::time::sleep(Duration::from_millis(pause_ms.try_into().unwrap_or(0))).await;
+        }
+
+        let seconds = (now_ms() - start_ms) as f64 / 1000.0;
+        Ok(cpu()?.into_iter().zip(before).map(|(after, before)| (after - before) / seconds).collect())
     }
 }
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    println!("{}\n", describe_machine());
-    let live = 2 * options.rounds + WARM_UP_ROUNDS;
-    let start_ms = now_ms() + 60_000;
-    let load = LoadOptions {
-        series: options.series,
-        rounds: HISTORY_ROUNDS + live,
-        series_per_request: 2000,
-        end_ms: start_ms + i64::try_from(live)? * SCRAPE_INTERVAL_MS,
+    let start_ms = now_ms() - HISTORY_MS;
+    let workload =
+        Workload { seed: 1, scale: options.scale, times: start_ms..start_ms + HOUR_MS, history_days: 0 };
+    let groups = match &options.rules {
+        Some(path) => read_groups(path)?,
+        None => (0..(100.0 * options.scale) as usize).map(small_rules).collect(),
     };
-    let load = Load::encode(&load);
-    let per_round = load.requests.len() / (HISTORY_ROUNDS + live);
-    let mut rounds = Rounds { load, per_round, next: 0 };
+    let rules: usize = groups.iter().filter_map(|group| group["rules"].as_array()).map(Vec::len).sum();
+    let groups = Vec::from_iter(groups.iter().map(Value::to_string));
+    let texts = groups.concat();
+    let mut series = workload.series(|name| texts.contains(name));
+    series.iter_mut().for_each(label_like_kube_prometheus);
 
-    let systems = [SystemUnderTest::peer(PeerKind::Prometheus).await?, SystemUnderTest::saturn(3).await?];
-    let history = rounds.take(HISTORY_ROUNDS);
-    for system in &systems {
-        send_all(&history, &system.endpoints(), 4).await?;
+    let mut contestants = Vec::new();
+    for nodes in &options.nodes {
+        contestants.push(Contestant { system: SystemUnderTest::saturn(*nodes).await?, vmalert: None });
     }
-    wait_until(start_ms).await;
-    let without = measure_cpu(&systems, &mut rounds, options.rounds).await?;
-    eprintln!("loading {} rules", options.rules);
-    let groups: Vec<String> = (0..options.rules / RULES_PER_GROUP).map(rule_group).collect();
-    for system in &systems {
-        system.set_rules(&groups).await?;
+    for peer in &options.peer {
+        contestants.push(Contestant { system: peer.start().await?, vmalert: None });
     }
-    measure_cpu(&systems, &mut rounds, WARM_UP_ROUNDS).await?;
-    let with = measure_cpu(&systems, &mut rounds, options.rounds).await?;
-    compare(&systems).await?;
 
-    let seconds = (options.rounds as i64 * SCRAPE_INTERVAL_MS) as f64 / 1000.0;
-    println!("| what | without rules | with {} rules | the rules |\n|---|---|---|---|", options.rules);
-    for ((system, without), with) in systems.iter().zip(without).zip(with) {
-        let [without, with] = [without, with].map(|cpu| cpu / seconds * 100.0);
-        println!("| {} | {without:.1} % of a core | {with:.1} % | {:.1} % |", system.name(), with - without);
+    let mut scrapes = Scrapes { series, sent_until_ms: start_ms };
+    scrapes.send_until(&contestants, now_ms()).await?;
+    scrapes.measure(&contestants, 1).await?;
+    let without = scrapes.measure(&contestants, options.rounds).await?;
+    eprintln!("loading {rules} rules");
+    try_join_all(contestants.iter_mut().map(|one| one.set_rules(&groups))).await?;
+    scrapes.measure(&contestants, WARM_UP_ROUNDS).await?;
+    let with = scrapes.measure(&contestants, options.rounds).await?;
+    let recorded = try_join_all(contestants.iter().map(Contestant::recorded_series)).await?;
+
+    println!("{}. {rules} rules, scale {}.\n", describe_machine(), options.scale);
+    println!(
+        "| System | Recorded series | Without rules, % of a core | With rules | The rules |\n|---|---|---|---|---|"
+    );
+    for (index, one) in contestants.iter().enumerate() {
+        let [without, with] = [without[index], with[index]].map(|share| share * 100.0);
+        println!(
+            "| {} | {} | {without:.1} | {with:.1} | {:.1} |",
+            one.system.name(),
+            recorded[index],
+            with - without
+        );
     }
-    for system in systems {
+    let is_near = |count: &f64| (count / recorded[0] - 1.0).abs() <= DIFFERENCE_MAX;
+    ensure!(recorded.iter().all(is_near), "the systems have recorded different series");
+
+    for Contestant { system, vmalert } in contestants {
+        drop(vmalert);
         system.stop().await?;
     }
     Ok(())
 }
 
-/// Sends `count` rounds in real time, and returns the CPU time that each system used meanwhile.
-async fn measure_cpu(systems: &[SystemUnderTest; 2], rounds: &mut Rounds, count: usize) -> Result<[f64; 2]> {
-    let cpu = || -> Result<[f64; 2]> { Ok([systems[0].cpu_seconds()?, systems[1].cpu_seconds()?]) };
-    let (before, start_ms) = (cpu()?, now_ms());
-    for round in 1..=i64::try_from(count)? {
-        let load = rounds.take(1);
-        for system in systems {
-            send_all(&load, &system.endpoints(), 1).await?;
-        }
-        wait_until(start_ms + round * SCRAPE_INTERVAL_MS).await;
-    }
-    let after = cpu()?;
-    Ok([after[0] - before[0], after[1] - before[1]])
+/// Reads the groups of a file, and gives all the same interval.
+fn read_groups(path: &Path) -> Result<Vec<Value>> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let file: Value = saturn_formats::yaml::from_str(&text)?;
+    let groups = file.get("spec").unwrap_or(&file)["groups"].as_array();
+    let mut groups = groups.with_context(|| format!("{} has no rule groups", path.display()))?.clone();
+    groups.iter_mut().for_each(|group| group["interval"] = format!("{INTERVAL_MS}ms").into());
+    Ok(groups)
 }
 
-async fn wait_until(time_ms: i64) {
-    let pause = u64::try_from(time_ms - now_ms()).unwrap_or(0);
-    tokio::time::sleep(Duration::from_millis(pause)).await;
+/// Gives the series of cAdvisor the target labels that the rules of kube-prometheus select.
+fn label_like_kube_prometheus(series: &mut WorkloadSeries) {
+    if series.label("job") == "cadvisor" {
+        series.labels.retain(|(name, _)| name != "job");
+        let labels = [("job", "kubelet"), ("metrics_path", "/metrics/cadvisor")];
+        series.labels.extend(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        series.labels.sort();
+    }
 }
 
-/// Returns a group of ten typical rules, half of which are alerts that do not fire. Each rule reads one
-/// metric of one team, which is about 120 of 100,000 series.
-fn rule_group(number: usize) -> String {
-    let mut text = format!("name: bench-{number}\ninterval: 15s\nrules:\n");
-    for rule in number * RULES_PER_GROUP..(number + 1) * RULES_PER_GROUP {
-        let kinds = [
-            "cpu_seconds_total",
-            "network_receive_bytes_total",
-            "memory_bytes",
-            "disk_io_time_seconds_total",
-            "up_info",
-        ];
-        let metric = rule % METRICS;
-        let series = format!(
-            "node_bench_{metric}_{}{{team=\"team-{}\"}}",
-            kinds[metric % kinds.len()],
-            rule / METRICS % TEAMS
-        );
-        let definition = match rule % 4 {
-            0 => format!("record: bench:rate:{rule}\n  expr: sum by (instance) (rate({series}[5m]))"),
-            1 => format!("alert: High{rule}\n  expr: {series} > 1e18"),
-            2 => format!("record: bench:mean:{rule}\n  expr: avg by (mode) ({series})"),
-            _ => {
-                format!("alert: Fast{rule}\n  expr: sum by (instance) (rate({series}[5m])) > 1e18\n  for: 1m")
-            }
-        };
-        writeln!(text, "- {definition}").expect("a string takes everything");
-    }
-    text
-}
-
-/// Checks that the recording rules produced the same results in both systems.
-async fn compare(systems: &[SystemUnderTest; 2]) -> Result<()> {
-    let mut found = Vec::new();
-    for system in systems {
-        let endpoint = system.endpoints().remove(0);
-        let mut values = Vec::new();
-        for function in ["count", "sum"] {
-            let query = format!("{function}({{__name__=~\"bench:.*\"}})");
-            let result: QueryResponse = endpoint.query(&query, now_ms() - SCRAPE_INTERVAL_MS).await?;
-            values.push(result.single()?.parse::<f64>().context("a number")?);
-        }
-        found.push(values);
-    }
-    let [theirs, ours] = &found[..] else { unreachable!("there are two") };
-    eprintln!("recorded series and their sum: {theirs:?}, {ours:?}");
-    let is_near = |(a, b): (&f64, &f64)| (a - b).abs() <= DIFFERENCE_MAX * a.abs().max(1.0);
-    ensure!(theirs[0] > 0.0 && theirs.iter().zip(ours).all(is_near), "{theirs:?} differs from {ours:?}");
-    Ok(())
+/// Ten rules over the containers of one namespace. Half of them are alerts that do not fire.
+fn small_rules(number: usize) -> Value {
+    let namespace = format!(r#"{{namespace="ns-{number}"}}"#);
+    let cpu = format!("rate(container_cpu_usage_seconds_total{namespace}[5m])");
+    let memory = format!("container_memory_working_set_bytes{namespace}");
+    let network = format!("rate(container_network_receive_bytes_total{namespace}[5m])");
+    let restarts = format!("increase(kube_pod_container_status_restarts_total{namespace}[10m])");
+    let rules = json!([
+        {"record": "pod:cpu:rate5m", "expr": format!("sum by (namespace, pod) ({cpu})")},
+        {"record": "namespace:cpu:rate5m", "expr": format!("sum by (namespace) ({cpu})")},
+        {"record": "container:memory:max", "expr": format!("max by (namespace, container) ({memory})")},
+        {"record": "namespace:memory:sum", "expr": format!("sum by (namespace) ({memory})")},
+        {"record": "namespace:network:rate5m", "expr": format!("sum by (namespace) ({network})")},
+        {"alert": "Memory", "expr": format!("{memory} > 1e15")},
+        {"alert": "Cpu", "expr": format!("sum by (pod) ({cpu}) > 1000"), "for": "5m"},
+        {"alert": "Network", "expr": format!("{network} > 1e15"), "for": "5m"},
+        {"alert": "Restarts", "expr": format!("{restarts} > 1000"), "for": "1m"},
+        {"alert": "Pending", "expr": format!("kube_pod_status_phase{namespace} > 1"), "for": "15m"},
+    ]);
+    json!({"name": format!("ns-{number}"), "interval": format!("{INTERVAL_MS}ms"), "rules": rules})
 }
