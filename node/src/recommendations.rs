@@ -216,7 +216,7 @@ impl Recommender {
         let measured = SAMPLED_SECONDS / i64::try_from(samples.max(1)).unwrap_or(1);
         let seconds =
             INTERVALS.into_iter().min_by_key(|usual| usual.abs_diff(measured)).unwrap_or(SAMPLED_SECONDS);
-        let min_ms = i64::try_from(context.limits.rule_interval_min.as_millis()).unwrap_or(i64::MAX);
+        let min_ms = context.limits.rule_interval_min_ms();
         let interval_ms = seconds * 1000;
         if interval_ms < min_ms || range_ms < INTERVALS_PER_RANGE_MIN * interval_ms + settings::DELAY_MS {
             return Ok(None);

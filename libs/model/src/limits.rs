@@ -196,9 +196,14 @@ impl Limits {
         i64::try_from(self.evaluation_interval.as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// The default interval of alerting rules in milliseconds, unless it is that of their group.
-    pub fn alert_interval_ms(&self) -> Option<i64> {
-        i64::try_from(self.alert_interval.as_millis()).ok().filter(|interval_ms| *interval_ms > 0)
+    /// The default interval of alerting rules in milliseconds, or 0 for that of their group.
+    pub fn alert_interval_ms(&self) -> i64 {
+        i64::try_from(self.alert_interval.as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// The shortest interval of rules, in milliseconds.
+    pub fn rule_interval_min_ms(&self) -> i64 {
+        i64::try_from(self.rule_interval_min.as_millis()).unwrap_or(i64::MAX)
     }
 
     /// The limits of the work budget of one request or rule evaluation.

@@ -40,8 +40,8 @@ use saturn_query_frontend::CacheMode;
 use saturn_ruler::recompute::Backlog;
 use saturn_ruler::rules::{
     AlertChange, AlertState, CATCH_UP_MS_MAX, EarlyAlerts, EvaluationStep, EvaluationTiming, GroupChanges,
-    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, RuleKey, RuleKind, RuleQueryResult,
-    SendOptions, alerts_to_send, firing_labels, has_alerts_to_send, metrics_of,
+    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, RuleKey, RuleQueryResult, SendOptions,
+    alerts_to_send, firing_labels, has_alerts_to_send, metrics_of,
 };
 
 use self::context::TenantShare;
@@ -74,7 +74,9 @@ pub(crate) struct Evaluator {
     /// Held during an evaluation.
     pub(crate) evaluating: tokio::sync::Mutex<()>,
     status: Mutex<Status>,
-    early: Mutex<EarlyAlerts>,
+    early: EarlyAlerts,
+    /// For each rule, whether it is evaluated at the ticks between the intervals.
+    frequent: Vec<bool>,
     share: Arc<TenantShare>,
     /// The memory of the group's state, in the tenant's share.
     memory: MemoryReservation,
@@ -131,7 +133,8 @@ impl Evaluator {
         let name = &stored.name;
         let limits = store.limits(&name.tenant).unwrap_or_default();
         let Timing { schedule, ticks } = Timing::of(&name.tenant, &name.namespace, &group, &limits);
-        let early = Mutex::new(EarlyAlerts::new(&group, ticks));
+        let early = EarlyAlerts::new(&group);
+        let frequent = group.rules_with_alert_interval();
         let share = context.share(&name.tenant);
         let memory = share.memory.empty_reservation();
         memory.resize(state.bytes());
@@ -170,6 +173,7 @@ impl Evaluator {
             evaluating: tokio::sync::Mutex::default(),
             status,
             early,
+            frequent,
             share,
             memory,
             quarantined_until_ms: AtomicI64::new(0),
@@ -286,7 +290,7 @@ impl Evaluator {
         let mut evaluation = GroupEvaluation::new(&self.group.rules, &before, at, 0, context.server())
             .with_memory(&self.memory)
             .holding_alerts(self.is_holding_alerts(at))
-            .recording(records);
+            .only((!records).then_some(&self.frequent));
         let mut timings =
             self.run_rules(&mut evaluation, prefetched, quarantine, limits.work(), !is_quiet).await?;
         if work::is_cancelled() {
@@ -312,8 +316,7 @@ impl Evaluator {
         }
         let stored = self.commit(at, &changes).await?;
         self.busy.add(began.elapsed());
-        let is_evaluated =
-            |rule: &usize| records || self.group.rules.rules[*rule].kind != RuleKind::Recording;
+        let is_evaluated = |rule: &usize| records || self.frequent[*rule];
         let healths = || (0..after.rules.len()).filter(is_evaluated).map(|rule| &after.rules[rule].health);
         let counts = RuleCounts {
             all: healths().count(),
@@ -345,12 +348,11 @@ impl Evaluator {
     ) -> Vec<OutgoingAlert> {
         let firing = std::cell::LazyCell::new(|| firing_labels(&after.rules));
         let withdrawn = changes.alerts.iter().filter(|change| {
-            change.before.is_some_and(AlertState::is_firing)
-                && change.after.as_ref().is_some_and(|alert| alert.state == AlertState::Pending)
+            change.after.as_ref().is_some_and(|alert| alert.state == AlertState::Pending)
                 && !firing.contains(&change.labels)
         });
         let end = |change: &AlertChange| {
-            let alert = before.rules[change.rule].alerts.get(&change.labels)?;
+            let alert = before.rules[change.rule].firing(&change.labels)?;
             OutgoingAlert::of(
                 &self.group.rules,
                 &self.group.rules.rules[change.rule],
@@ -544,8 +546,7 @@ impl Evaluator {
         if changes.is_empty() && !is_due {
             return Ok(stored);
         }
-        let events = changes.alerts.iter().filter_map(|change| event(&self.group.rules, change, at));
-        let events: Vec<StoreEntry> = events.map(|event| event_entry(self.tenant(), &event)).collect();
+        let events = self.event_entries(&changes.alerts, at);
         let has_events = !events.is_empty();
         if has_events {
             failpoints::hit("rules: evaluated");
@@ -556,6 +557,12 @@ impl Evaluator {
             failpoints::hit("rules: committed");
         }
         Ok(Some(at))
+    }
+
+    /// The entries that add changes of alerts to the history.
+    fn event_entries(&self, changes: &[AlertChange], at: TimestampMs) -> Vec<StoreEntry> {
+        let events = changes.iter().filter_map(|change| event(&self.group.rules, change, at));
+        events.map(|event| event_entry(self.tenant(), &event)).collect()
     }
 
     /// The entries that commit the last evaluation, if it changed nothing and is not committed yet, and the backlog.

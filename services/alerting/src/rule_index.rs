@@ -144,7 +144,7 @@ impl IndexedGroup {
 
     fn found(&self, key: RuleKey, index: usize, searching: &GroupName) -> FoundRule {
         let rule = &self.rules.rules[index];
-        let schedule = self.timing().of_rule(rule);
+        let schedule = self.timing().of_rule(&self.rules, rule);
         let interval_ms = schedule.interval_ms;
         let GroupProgress { state, cursor, is_sent } = self.progress.lock().clone();
         // The last ticks may have evaluated only the alerting rules.

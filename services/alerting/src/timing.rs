@@ -2,7 +2,7 @@
 
 use saturn_model::{Limits, TenantId};
 use saturn_ruler::aggregation::AGGREGATION_NAMESPACE;
-use saturn_ruler::rules::{Rule, RuleGroup, RuleKind, Schedule};
+use saturn_ruler::rules::{Rule, RuleGroup, Schedule};
 use saturn_ruler::slo::SLO_NAMESPACE;
 
 /// When the rules of a group are evaluated.
@@ -10,7 +10,7 @@ use saturn_ruler::slo::SLO_NAMESPACE;
 pub(crate) struct Timing {
     /// The times at which all rules are evaluated.
     pub(crate) schedule: Schedule,
-    /// The times at which the alerting rules are evaluated. They include the others.
+    /// The times at which the rules that follow `alert_interval` are evaluated. They include the others.
     pub(crate) ticks: Schedule,
 }
 
@@ -21,14 +21,20 @@ impl Timing {
         let is_recomputed =
             group.is_recomputed || [SLO_NAMESPACE, AGGREGATION_NAMESPACE].contains(&namespace);
         let has_alerts = group.recording_rules().count() < group.rules.len();
-        let alert_interval_ms = group.alert_interval_ms.or(limits.alert_interval_ms());
-        let ticks = alert_interval_ms
-            .filter(|_| has_alerts && !is_recomputed)
-            .map_or(schedule, |interval_ms| schedule.divided(interval_ms));
+        let wanted_ms = group.alert_interval_ms.unwrap_or(limits.alert_interval_ms());
+        let ticks = if wanted_ms > 0 && has_alerts && !is_recomputed {
+            schedule.divided(wanted_ms.max(limits.rule_interval_min_ms()))
+        } else {
+            schedule
+        };
         Self { schedule, ticks }
     }
 
-    pub(crate) fn of_rule(&self, rule: &Rule) -> Schedule {
-        if rule.kind == RuleKind::Recording { self.schedule } else { self.ticks }
+    pub(crate) fn of_rule(&self, group: &RuleGroup, rule: &Rule) -> Schedule {
+        if self.ticks != self.schedule && group.follows_alert_interval(rule) {
+            self.ticks
+        } else {
+            self.schedule
+        }
     }
 }

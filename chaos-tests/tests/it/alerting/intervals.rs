@@ -31,25 +31,32 @@ async fn until_gaps(endpoint: &Endpoint, selector: &str, gap_ms: i64) -> Result<
 
 #[tokio::test]
 async fn running_groups_and_subqueries_follow_the_tenants_intervals() -> Result<()> {
+    const ALWAYS: &str = "ALERTS{alertname='Always'}";
+    const ACTIVE_SINCE: &str = "ALERTS_FOR_STATE{alertname='Always'}";
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "team");
     let steps = "count_over_time(vector(1)[10m:])";
     ensure!(endpoint.query(steps, now_ms()).await?.single()? == "40");
-    let rules = format!("[{{record: steps, expr: '{steps}'}}, {{alert: Always, expr: vector(1)}}]");
+    let alerts = "{alert: Always, expr: vector(1)}, {alert: Recorded, expr: steps > 0}";
+    let rules = format!("[{{record: steps, expr: '{steps}'}}, {alerts}]");
     set_rules(&endpoint, "ns", &format!("{{name: g, rules: {rules}}}")).await?;
 
     cluster.saturnctl(0, &["tenant", "set", "--tenant=team", "evaluation_interval=3s"])?;
-    until_gaps(&endpoint, "ALERTS", 3000).await?;
+    until_gaps(&endpoint, ALWAYS, 3000).await?;
     ensure!(endpoint.query("steps", now_ms()).await?.single()? == "200");
     ensure!(cluster.endpoint(0, "other").query(steps, now_ms()).await?.single()? == "40");
     endpoint.get("/api/v1/rules", &[]).await?.check(200, r#""interval":3,"#)?;
-    let active_since = endpoint.query("ALERTS_FOR_STATE", now_ms()).await?.single()?.to_owned();
+    let active_since = endpoint.query(ACTIVE_SINCE, now_ms()).await?.single()?.to_owned();
 
-    cluster.saturnctl(0, &["tenant", "set", "--tenant=team", "alert_interval=1s"])?;
-    until_gaps(&endpoint, "ALERTS", 1000).await?;
+    cluster
+        .saturnctl(0, &["tenant", "set", "--tenant=team", "alert_interval=10ms", "rule_interval_min=1s"])?;
+    until_gaps(&endpoint, ALWAYS, 1000).await?;
     tokio::time::sleep(Duration::from_secs(4)).await;
     ensure!(last_gaps(&endpoint, "steps").await? == [3000; 2]);
-    ensure!(endpoint.query("ALERTS_FOR_STATE", now_ms()).await?.single()? == active_since);
+    ensure!(last_gaps(&endpoint, "ALERTS{alertname='Recorded'}").await? == [3000; 2]);
+    let why = [("namespace", "ns"), ("group", "g"), ("rule", "Always")];
+    endpoint.get("/api/v1/alerts/why", &why).await?.check(200, "one evaluation every 3s")?;
+    ensure!(endpoint.query(ACTIVE_SINCE, now_ms()).await?.single()? == active_since);
     cluster.finish().await
 }
 
@@ -65,7 +72,7 @@ async fn a_threshold_fires_ahead_of_late_samples_and_absence_waits_for_them() ->
     };
     write("slow", now_ms() - DELAY_MS, 1.0).await?;
 
-    let rules = "[{alert: High, expr: load > 5, for: 2s}, {alert: Gone, expr: absent(load)}]";
+    let rules = "[{alert: High, expr: load > 5}, {alert: Gone, expr: absent(load)}]";
     write("load", now_ms() - DELAY_MS, 0.0).await?;
     set_rules(&endpoint, "ns", &format!("{{name: g, alert_interval: 1s, rules: {rules}}}")).await?;
     let rules_have = async |text| endpoint.get("/api/v1/rules", &[]).await?.check(200, text);
@@ -99,11 +106,41 @@ async fn a_threshold_fires_ahead_of_late_samples_and_absence_waits_for_them() ->
 }
 
 #[tokio::test]
+async fn an_early_alert_is_in_the_history_and_ends_if_it_gets_a_for() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let endpoint = cluster.endpoint(0, "team");
+    let webhook = WebhookReceiver::start().await?;
+    configure(&endpoint, &webhook.config()).await?;
+    let write = async |time_ms: i64, value: f64| {
+        endpoint.write(&[Series::new(&[("__name__", "load")], &[(time_ms, value)])]).await?.check(204, "")
+    };
+    let set_for = async |duration: &str| {
+        let rule = format!("{{alert: High, expr: load > 5, for: {duration}}}");
+        set_rules(&endpoint, "ns", &format!("{{name: g, alert_interval: 1s, rules: [{rule}]}}")).await
+    };
+    let until_notified = async |states: &[bool]| {
+        let has_arrived = || webhook.transitions().get("High").is_some_and(|found| found == states);
+        eventually("the notifications arrive", LIMIT, async || Ok(has_arrived().then_some(()))).await
+    };
+    write(now_ms() - 10_000, 0.0).await?;
+    set_for("0s").await?;
+    let is_evaluated =
+        async || endpoint.get("/api/v1/rules", &[]).await?.check(200, r#""health":"ok""#).map(Some);
+    eventually("the rule is evaluated", LIMIT, is_evaluated).await?;
+
+    write(now_ms(), 9.0).await?;
+    until_notified(&[true]).await?;
+    ensure!(cluster.saturnctl(0, &["alerts", "history", "--tenant=team"])?.contains("firing"));
+    set_for("10m").await?;
+    until_notified(&[true, false]).await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
 async fn invalid_alert_intervals_are_rejected() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     for (keys, error) in [
         ("interval: 15s, alert_interval: 2s", "interval must be a multiple of alert_interval"),
-        ("alert_interval: 100ms", "rule_interval_min"),
         ("alert_interval: 1s, recompute: true", "cannot be combined with recompute"),
     ] {
         let group = format!("{{name: g, {keys}, rules: [{{alert: A, expr: up == 0}}]}}");

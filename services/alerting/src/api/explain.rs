@@ -7,11 +7,11 @@ use axum::extract::State;
 use axum::response::Response;
 use saturn_api::{ApiError, Caller, Charge, Params, Resource, Tenant, Warnings, success_of, to_json};
 use saturn_model::{TenantId, TimestampMs, work};
-use saturn_promql::Value;
+use saturn_promql::{Value, format_duration};
 use saturn_query_frontend::QueryError;
 use saturn_ruler::rules::{
     AlertCondition, EvaluationStep, Explanation, GroupEvaluation, GroupState, RuleGroup, RuleKind,
-    RuleQueryResult,
+    RuleQueryResult, Schedule,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -54,17 +54,28 @@ pub(crate) async fn explain_alert(
         ))
     };
     let (_, mut group) = found.next().ok_or_else(missing)?;
-    let infos = select_rule(&mut group, name, &params)?;
+    let timing = Timing::of(&tenant.id, namespace, &group, &tenant.limits);
+    let whole = group.clone();
+    let mut infos = select_rule(&mut group, name, &params)?;
     let Some(RuleKind::Alerting(alert)) = group.rules.first().map(|rule| &rule.kind) else {
         return Err(missing());
     };
 
-    let schedule = Timing::of(&tenant.id, namespace, &group, &tenant.limits).ticks;
     // The alert may have become active before the requested range.
-    let first = schedule.at_or_before(TimestampMs(
-        start.0 - alert.for_ms.saturating_add(alert.keep_firing_for_ms).min(1 << 60),
-    ));
-    if (end.0 - first.0) / schedule.interval_ms > EVALUATIONS_MAX {
+    let since = TimestampMs(start.0 - alert.for_ms.saturating_add(alert.keep_firing_for_ms).min(1 << 60));
+    let fits = |schedule: Schedule| {
+        (end.0 - schedule.at_or_before(since).0) / schedule.interval_ms <= EVALUATIONS_MAX
+    };
+    let mut schedule = timing.of_rule(&whole, &group.rules[0]);
+    if !fits(schedule) {
+        schedule = timing.schedule;
+        infos.push(format!(
+            "this shows one evaluation every {}, because there are too many at the rule's alert_interval",
+            format_duration(schedule.interval_ms)
+        ));
+    }
+    let first = schedule.at_or_before(since);
+    if !fits(schedule) {
         let text = format!(
             "time range covers more than {EVALUATIONS_MAX} evaluations of this rule: select a shorter range"
         );

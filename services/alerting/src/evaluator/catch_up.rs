@@ -45,7 +45,7 @@ impl PrefetchedResults {
         let mut bytes = 0;
         for rule in group.rules.iter().filter(|rule| open.remove(rule.query.as_str())) {
             let text = rule.query.as_str();
-            let schedule = indexed.timing().of_rule(rule);
+            let schedule = indexed.timing().of_rule(group, rule);
             let times = Vec::from_iter(ticks.iter().copied().filter(|at| schedule.includes(*at)));
             let [first, .., last] = times[..] else { continue };
             let time = QueryTime::Range {

@@ -1,7 +1,7 @@
 //! Runs a group's early evaluations, and commits the alerts that they fire.
 
 use saturn_model::{TimestampMs, work};
-use saturn_ruler::rules::{GroupEvaluation, GroupState};
+use saturn_ruler::rules::{AlertChange, GroupEvaluation};
 
 use super::Evaluator;
 use crate::error::AlertingError;
@@ -16,52 +16,50 @@ impl Evaluator {
     pub(super) fn runs_early(&self, wait_ms: i64) -> bool {
         // A recomputed group reads only its own output, and a shadow group notifies nobody.
         wait_ms > self.group.ticks.interval_ms / NEGLIGIBLE_WAIT_DIVISOR
+            && !self.early.is_empty()
             && self.derived.is_none()
             && !self.group.rules.is_shadow
     }
 
-    /// The state from which the early evaluation at `at` starts, if it can fire an alert.
-    pub(super) fn begin_early(&self, at: TimestampMs) -> Option<GroupState> {
-        let cursor = self.cursor();
+    /// Whether the group is in a state to run the early evaluation at `at`.
+    pub(super) fn may_run_early(&self, at: TimestampMs) -> bool {
         let is_suspect =
             self.context.crashes.count(self.crash_id()) > 0 || self.quarantine_reason().is_some();
-        if is_suspect || at.0 - cursor.0 > AHEAD_MS_MAX {
-            return None;
-        }
-        self.early.lock().begin(&self.state(), cursor, at)
+        !is_suspect && (1..=AHEAD_MS_MAX).contains(&(at.0 - self.cursor().0))
     }
 
     /// Returns whether an alert has begun to fire.
-    pub(super) async fn evaluate_early(
-        &self,
-        mut state: GroupState,
-        at: TimestampMs,
-    ) -> Result<bool, AlertingError> {
+    pub(super) async fn evaluate_early(&self, at: TimestampMs) -> Result<bool, AlertingError> {
         let context = &self.context;
         let limits = self.limits()?;
+        let regular = self.state();
+        let input = self.early.input(&regular, at);
+
         let attempt = context.crashes.begin(self.crash_id());
-        while let Some(tick) = state.last_evaluation.map(|last| self.group.ticks.next_after(last))
-            && tick <= at
-        {
-            let mut evaluation = GroupEvaluation::new(&self.group.rules, &state, tick, 0, context.server())
-                .with_memory(&self.memory);
-            let query = |rule| Ok(self.early.lock().query(rule).expect("other rules are skipped").to_owned());
-            self.run_without_output(&mut evaluation, limits.work(), query, |_| None).await;
-            state = evaluation.finish().0;
-        }
+        let mut evaluation = GroupEvaluation::new(&self.group.rules, &input, at, 0, context.server())
+            .with_memory(&self.memory);
+        let query = |rule| Ok(self.early.query(rule).expect("other rules are skipped").to_owned());
+        self.run_without_output(&mut evaluation, limits.work(), query, |_| None).await;
         if work::is_cancelled() {
             return Err(AlertingError::IncompleteResults);
         }
         attempt.succeed();
 
-        let regular = self.state();
-        let fired = self.early.lock().finish(state, &regular);
+        let fired = regular.new_early_alerts(evaluation.finish().0);
         if fired.is_empty() {
             return Ok(false);
         }
+        let changes = Vec::from_iter(fired.iter().map(|(rule, alert)| AlertChange {
+            rule: *rule,
+            labels: alert.labels.clone(),
+            before: None,
+            after: Some(alert.clone()),
+        }));
         let mut regular = (*regular).clone();
+        let mut entries = self.event_entries(&changes, at);
+        entries.extend(self.stored.name.state_entries(regular.add_early_alerts(fired)));
         // The commit also proves that this node is still the leader.
-        self.store.commit(self.stored.name.state_entries(regular.add_early_alerts(fired))).await?;
+        self.store.commit(entries).await?;
         self.set_state(regular);
         Ok(true)
     }

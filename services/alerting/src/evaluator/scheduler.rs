@@ -91,7 +91,7 @@ impl Evaluator {
             let outcome = evaluation.await;
             let provisional =
                 this.status.lock().provisional.as_ref().map_or(0, |provisional| provisional.state.bytes());
-            this.memory.resize(this.state().bytes() + provisional + this.early.lock().bytes());
+            this.memory.resize(this.state().bytes() + provisional);
             outcome
         });
         let outcome = AssertUnwindSafe(running).catch_unwind().await.ok();
@@ -166,13 +166,12 @@ impl Scheduler {
     async fn evaluate_early(&mut self) -> Result<(), AlertingError> {
         let evaluator = Arc::clone(&self.evaluator);
         let at = evaluator.group.ticks.at_or_before(evaluator.context.now());
-        if std::mem::replace(&mut self.early_until, at) == at {
+        if std::mem::replace(&mut self.early_until, at) == at || !evaluator.may_run_early(at) {
             return Ok(());
         }
-        let Some(state) = evaluator.begin_early(at) else { return Ok(()) };
 
         let this = Arc::clone(&evaluator);
-        let outcome = evaluator.in_turn(at, async move { this.evaluate_early(state, at).await }).await;
+        let outcome = evaluator.in_turn(at, async move { this.evaluate_early(at).await }).await;
         if outcome.transpose()? == Some(true) {
             self.send_alerts(at, false).await?;
         }

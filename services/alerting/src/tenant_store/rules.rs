@@ -74,8 +74,7 @@ impl TenantStore {
             let supported = self.store.require_version(SAFE_DEFAULTS_VERSION, "cannot use alert_interval");
             supported.map_err(|error| RequestError::rejected(503, error.to_string()))?;
         }
-        let interval =
-            group.alert_interval_ms.or(group.interval_ms).map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        let interval = group.interval_ms.map(|ms| Duration::from_millis(ms.unsigned_abs()));
         if let Some(interval) = interval.filter(|interval| *interval < limits.rule_interval_min) {
             self.context
                 .client

@@ -72,7 +72,7 @@ impl TenantStore {
             let Some(group) = document.text.and_then(|text| parse_group(&text).ok()) else { continue };
             let timing = Timing::of(&self.tenant, &namespace, &group, &limits);
             for rule in &group.rules {
-                let Schedule { interval_ms, phase_ms } = timing.of_rule(rule);
+                let Schedule { interval_ms, phase_ms } = timing.of_rule(&group, rule);
                 let phase_ms = phase_ms - group.offset_ms().unwrap_or(0);
                 let names = rule.written_metrics().into_iter();
                 metrics.extend(names.map(|name| DerivedMetric {

@@ -118,7 +118,8 @@ pub struct GroupEvaluation<'a> {
     /// The memory of the group's state, if it is limited.
     memory: Option<&'a MemoryReservation>,
     holds_alerts: bool,
-    records: bool,
+    /// For each rule, whether it is evaluated. With `None`, all are.
+    due: Option<&'a [bool]>,
 }
 
 /// The progress of the current rule.
@@ -173,7 +174,7 @@ impl<'a> GroupEvaluation<'a> {
             template_results,
             memory: None,
             holds_alerts: false,
-            records: true,
+            due: None,
         };
         new.begin_rule();
         new
@@ -192,10 +193,10 @@ impl<'a> GroupEvaluation<'a> {
         Self { holds_alerts, ..self }
     }
 
-    /// With `false`, only the alerting rules are evaluated.
+    /// With `Some`, only the rules for which `due` is true are evaluated.
     #[must_use]
-    pub fn recording(mut self, records: bool) -> Self {
-        self.records = records;
+    pub fn only(mut self, due: Option<&'a [bool]>) -> Self {
+        self.due = due;
         self.begin_rule();
         self
     }
@@ -289,9 +290,8 @@ impl<'a> GroupEvaluation<'a> {
 
     /// Skips the rules that are not due, or have already been evaluated for this time.
     fn begin_rule(&mut self) {
-        while let Some(rule) = self.group.rules.get(self.rule)
-            && (self.after.rules[self.rule].resumes_after >= Some(self.eval_time)
-                || !self.records && rule.kind == RuleKind::Recording)
+        while let Some(state) = self.after.rules.get(self.rule)
+            && (state.resumes_after >= Some(self.eval_time) || self.due.is_some_and(|due| !due[self.rule]))
         {
             self.rule += 1;
         }

@@ -121,6 +121,11 @@ impl Rewritten {
         self.windows.extend(part.windows.iter().cloned());
     }
 
+    /// Lets this stand for an expression that has more series.
+    fn into_part(self) -> Self {
+        Self { bias: Bias::Unknown, ..self }
+    }
+
     /// Returns the text of `expr` with its children replaced.
     fn splice(query: &str, expr: &Expr, children: &[Self]) -> Option<Self> {
         let (mut all, mut at) = (Self::default(), expr.span.start);
@@ -152,15 +157,11 @@ impl Rewriter<'_> {
     }
 
     fn rewrite(&mut self, query: &str, expr: &Expr) -> Option<Rewritten> {
-        let originals = expr.children();
-        let mut children: Vec<Rewritten> =
-            originals.iter().filter_map(|child| self.visit(query, child)).collect();
-        if children.len() < originals.len() {
-            // One side of `up == 0 or absent(up)` can still fire.
-            let is_union = matches!(&expr.kind, ExprKind::Binary(binary) if binary.op == BinaryOp::Or);
-            let side = children.pop().filter(|side| is_union && !side.metrics.is_empty())?;
-            return Some(Rewritten { bias: Bias::Unknown, ..side });
+        let children = Vec::from_iter(expr.children().into_iter().map(|child| self.visit(query, child)));
+        if let Some(side) = usable_side(expr, &children) {
+            return side.clone().filter(|side| !side.metrics.is_empty()).map(Rewritten::into_part);
         }
+        let mut children: Vec<Rewritten> = children.into_iter().collect::<Option<_>>()?;
         let is_early = matches!(self.purpose, Purpose::Early { .. });
         if is_early && depends_on_age(expr, &children) {
             return None;
@@ -261,6 +262,20 @@ impl Rewriter<'_> {
             all.push(&part);
         }
         (!all.text.is_empty()).then(|| Rewritten { text: all.text + ")", ..all })
+    }
+}
+
+/// For an `or` that cannot be kept whole, the side that can still fire, as in `up == 0 or absent(up)`.
+fn usable_side<'a>(expr: &Expr, sides: &'a [Option<Rewritten>]) -> Option<&'a Option<Rewritten>> {
+    let (ExprKind::Binary(binary), [left, right]) = (&expr.kind, sides) else { return None };
+    let Binary { op: BinaryOp::Or, matching, .. } = &**binary else { return None };
+    // A missing series on the left would then reveal some with other labels on the right.
+    let hides_others = matching.on || !matching.labels.is_empty();
+    match (left, right) {
+        (_, None) => Some(left),
+        (_, Some(right)) if hides_others && !right.metrics.is_empty() => Some(left),
+        (None, _) => Some(right),
+        _ => None,
     }
 }
 

@@ -22,7 +22,7 @@ pub struct RuleGroup {
     /// The evaluation interval, if the group sets one.
     #[serde(rename = "interval", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub interval_ms: Option<i64>,
-    /// The evaluation interval of the alerting rules, if the group sets one.
+    /// The evaluation interval of the alerting rules, if the group sets one. 0 stands for that of the group.
     #[serde(rename = "alert_interval", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub alert_interval_ms: Option<i64>,
     /// The offset that is subtracted from the evaluation time for queries and samples, if the group sets one.

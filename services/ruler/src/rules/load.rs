@@ -348,10 +348,11 @@ impl Decoder {
             self.add_error(node.at, "eval_offset requires an interval that is longer than the offset");
         }
 
-        if group.interval_ms.zip(group.alert_interval_ms).is_some_and(|(all, alerts)| all % alerts != 0) {
+        let alert_interval_ms = group.alert_interval_ms.filter(|interval_ms| *interval_ms > 0);
+        if group.interval_ms.zip(alert_interval_ms).is_some_and(|(all, alerts)| all % alerts != 0) {
             self.add_error(node.at, "interval must be a multiple of alert_interval");
         }
-        if group.is_recomputed && group.alert_interval_ms.is_some() {
+        if group.is_recomputed && alert_interval_ms.is_some() {
             self.add_error(node.at, "alert_interval cannot be combined with recompute");
         }
 

@@ -1,12 +1,34 @@
 //! Computes the evaluation times of a rule group.
 
-use saturn_model::{TenantId, TimestampMs};
+use saturn_model::{Matcher, TenantId, TimestampMs};
+use saturn_promql::parse;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::group::RuleGroup;
+use super::catch_up::metric_of;
+use super::group::{Rule, RuleGroup, RuleKind};
 
 /// Maximum age of the missed evaluations that are caught up after an outage.
 pub const CATCH_UP_MS_MAX: i64 = 3_600_000;
+
+/// The number of ways that are tried to divide an interval.
+const DIVISIONS_MAX: usize = 1000;
+
+impl RuleGroup {
+    /// Whether `alert_interval` applies to a rule. An alert that reads the group's recorded series must follow them, or it
+    /// would find none before the first interval and after the lookback.
+    pub fn follows_alert_interval(&self, rule: &Rule) -> bool {
+        let may_be_own = |matchers: &[Matcher]| {
+            self.recording_rules().any(|own| metric_of(matchers).is_none_or(|metric| metric == own.name))
+        };
+        rule.kind != RuleKind::Recording
+            && parse(&rule.query).is_ok_and(|expr| !expr.selectors().into_iter().any(may_be_own))
+    }
+
+    /// [`RuleGroup::follows_alert_interval`] for each rule.
+    pub fn rules_with_alert_interval(&self) -> Vec<bool> {
+        self.rules.iter().map(|rule| self.follows_alert_interval(rule)).collect()
+    }
+}
 
 /// The evaluation times of one group: multiples of the interval plus a phase that is hashed from the tenant,
 /// namespace and group name. This spreads groups over the interval and keeps their times stable across
@@ -44,18 +66,14 @@ impl Schedule {
         Self { interval_ms, phase_ms: phase.cast_signed() }
     }
 
-    /// The schedule that has the same times, and more in between so that they are at most `interval_ms` apart. If that
-    /// does not divide the interval, their greatest common divisor applies, unless it is below a second.
+    /// The schedule that has the same times, and as many in between as can be evenly spaced, at least `interval_ms` apart.
+    /// With 0, it has no more.
     #[must_use]
     pub fn divided(self, interval_ms: i64) -> Self {
-        let (mut divisor, mut rest) = (self.interval_ms, interval_ms.min(self.interval_ms));
-        while rest > 0 {
-            (divisor, rest) = (rest, divisor % rest);
-        }
-        if divisor < interval_ms.min(1000) {
-            return self;
-        }
-        Self { interval_ms: divisor, phase_ms: self.phase_ms % divisor }
+        let most = self.interval_ms.checked_div(interval_ms).unwrap_or(1);
+        let parts = (1..=most).rev().take(DIVISIONS_MAX).find(|parts| self.interval_ms % parts == 0);
+        let interval_ms = self.interval_ms / parts.unwrap_or(1);
+        Self { interval_ms, phase_ms: self.phase_ms % interval_ms }
     }
 
     /// Whether `time` is an evaluation time.
@@ -106,7 +124,7 @@ mod tests {
     fn a_divided_schedule_keeps_its_times() {
         let schedule = Schedule { interval_ms: 15_000, phase_ms: 7_250 };
         for (wanted_ms, interval_ms) in
-            [(1000, 1000), (500, 500), (10_000, 5000), (1001, 15_000), (40_000, 15_000)]
+            [(1000, 1000), (500, 500), (7000, 7500), (1001, 1250), (40_000, 15_000), (0, 15_000)]
         {
             let divided = schedule.divided(wanted_ms);
             assert_eq!(divided.interval_ms, interval_ms, "{wanted_ms}");

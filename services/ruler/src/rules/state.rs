@@ -100,7 +100,7 @@ pub struct AlertChange {
     /// The labels that identify the alert.
     #[serde(with = "serial::labels")]
     pub labels: Labels,
-    /// The previous state; `None` if the alert is new.
+    /// The previous state; `None` if the alert is new. One that an early evaluation has fired is not new.
     pub before: Option<AlertState>,
     /// The updated alert; `None` if it was dropped.
     pub after: Option<RuleAlert>,
@@ -135,6 +135,11 @@ impl RuleState {
         self.alerts.values().chain(self.provisional.values())
     }
 
+    /// The alert with these labels, if it is firing. It may be provisional.
+    pub fn firing(&self, labels: &Labels) -> Option<&RuleAlert> {
+        self.alerts.get(labels).filter(|alert| alert.state.is_firing()).or(self.provisional.get(labels))
+    }
+
     /// Whether the rule has neither been evaluated nor inherited any state.
     pub fn is_new(&self) -> bool {
         self.health == RuleHealth::New && self.resumes_after.is_none() && self.provisional.is_empty()
@@ -157,13 +162,18 @@ impl RuleState {
         };
         for (labels, mut alert) in self.provisional.extract_if(.., is_due).collect::<Vec<_>>() {
             let regular = self.alerts.get(&labels).filter(|regular| regular.state.is_active());
-            // An early evaluation looks back no further than `for`.
-            if let Some(regular) = regular.filter(|_| alert.is_early) {
-                alert.active_at = alert.active_at.min(regular.active_at);
+            if regular.is_some_and(|regular| regular.state.is_firing()) {
+                continue;
             }
-            if !regular.is_some_and(|regular| regular.state.is_firing()) {
-                self.alerts.insert(labels, RuleAlert { is_early: false, ..alert });
+            // With all samples it would not have fired, so `keep_firing_for` does not apply.
+            if let AlertState::Firing { since, .. } = alert.state
+                && alert.is_early
+                && !is_in_result(&labels)
+            {
+                (alert.state, alert.sent_at) =
+                    (AlertState::Resolved { fired_at: since, at: eval_time }, None);
             }
+            self.alerts.insert(labels, RuleAlert { is_early: false, ..alert });
         }
     }
 
@@ -201,7 +211,7 @@ impl GroupState {
             confirmed: Vec::new(),
         };
         for (rule, (old, new)) in before.rules.iter().zip(&self.rules).enumerate() {
-            changes.alerts.extend(changed_alerts(rule, &old.alerts, &new.alerts));
+            changes.alerts.extend(changed_alerts(rule, old, &new.alerts));
             let change = |is_written| move |labels| SeriesChange { rule, labels, is_written };
             changes.series.extend(new.series.without(&old.series).into_iter().map(change(true)));
             changes.series.extend(old.series.without(&new.series).into_iter().map(change(false)));
@@ -238,13 +248,15 @@ pub(super) fn alerts_bytes(alerts: &RuleAlerts) -> usize {
     alerts.values().map(|alert| alert_bytes(&alert.labels, &alert.annotations)).sum()
 }
 
-fn changed_alerts(rule: usize, before: &RuleAlerts, after: &RuleAlerts) -> Vec<AlertChange> {
+fn changed_alerts(rule: usize, old: &RuleState, after: &RuleAlerts) -> Vec<AlertChange> {
+    let before = &old.alerts;
+    let early = |labels| old.provisional.get(labels).filter(|alert| alert.is_early);
     let gone = before.iter().filter(|(labels, _)| !after.contains_key(*labels));
     let gone = gone.map(|(labels, alert)| (labels, Some(alert.state), None));
     let kept = after.iter().filter_map(|(labels, alert)| {
         let old = before.get(labels);
         let is_same = old.is_some_and(|old| (old.state, old.active_at) == (alert.state, alert.active_at));
-        (!is_same).then(|| (labels, old.map(|old| old.state), Some(alert.clone())))
+        (!is_same).then(|| (labels, early(labels).or(old).map(|old| old.state), Some(alert.clone())))
     });
     let change = |(labels, before, after): (&Labels, _, _)| AlertChange {
         rule,

@@ -132,3 +132,30 @@ fn invalid_test_file_is_rejected_with_its_line() {
     let error = parse_test_file("group_eval_order: [a, b, a]\ntests: []\n").expect_err("twice");
     assert_eq!(error, "group name repeated in evaluation order: a");
 }
+
+#[test]
+fn alerts_follow_their_alert_interval_unless_they_read_the_groups_series() {
+    let rules = "
+groups:
+- name: g
+  alert_interval: 1s
+  rules:
+  - {record: copy, expr: load}
+  - {alert: High, expr: load > 5, for: 5s}
+  - {alert: Unrecorded, expr: absent(copy)}
+";
+    let test = "
+evaluation_interval: 6m
+tests:
+- interval: 10s
+  input_series: [{series: load, values: '0 9x40'}]
+  alert_rule_test:
+  - {eval_time: 14s, alertname: High, exp_alerts: []}
+  - {eval_time: 15s, alertname: High, exp_alerts: [{}]}
+  - {eval_time: 5m30s, alertname: Unrecorded, exp_alerts: []}
+  promql_expr_test:
+  - {eval_time: 7m, expr: 'count_over_time(copy[1h])', exp_samples: [{labels: '{}', value: 2}]}
+";
+    let reports = parse_test_file(test).unwrap().run(&parse_rule_file(rules).unwrap().groups, Explain::No);
+    assert_eq!(reports[0].failures, []);
+}

@@ -30,9 +30,7 @@ impl Decoder {
                 Ok(relabeling) => group.alert_relabeling = relabeling,
                 Err(error) => self.add_error(value.at, format!("invalid {key}: {error}")),
             },
-            "alert_interval" => {
-                group.alert_interval_ms = self.duration(value).filter(|interval| *interval > 0)
-            }
+            "alert_interval" => group.alert_interval_ms = self.duration(value),
             "recompute" => group.is_recomputed = self.flag(value),
             "shadow" => group.is_shadow = self.flag(value),
             _ => self.vmalert_key(key, value, group),

@@ -1,4 +1,4 @@
-//! Runs rule tests. Each step evaluates all groups, with only the input samples up to that step visible.
+//! Runs rule tests. Each step evaluates the groups, with only the input samples up to that step visible.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::rules::alert::AlertState;
 use crate::rules::evaluation::{EvaluationStep, GroupEvaluation, RuleQueryResult, ServerContext};
 use crate::rules::explain::{AlertCondition, Explanation};
 use crate::rules::group::{RuleGroup, RuleKind};
+use crate::rules::schedule::Schedule;
 use crate::rules::state::{GroupState, RuleHealth};
 
 mod check;
@@ -178,7 +179,6 @@ impl<'a> Runner<'a> {
     }
 
     fn run(mut self) -> Vec<TestFailure> {
-        let interval_ms = self.file.evaluation_interval_ms;
         let alert_times = self.test.alert_rule_test.iter().map(|check| check.time_ms);
         let expr_times = self.test.promql_expr_test.iter().map(|check| check.time_ms);
         let last_ms = alert_times.chain(expr_times).max().unwrap_or(0);
@@ -186,16 +186,18 @@ impl<'a> Runner<'a> {
         let mut elapsed_ms = 0;
         while elapsed_ms <= last_ms {
             self.now = TimestampMs(self.test.start.0 + elapsed_ms);
-            let errors = self.step();
+            let errors = self.step(TimestampMs(elapsed_ms));
             if !errors.is_empty() {
                 failures.extend(errors);
                 return failures;
             }
-            let due =
-                |check: &&super::AlertCheck| (elapsed_ms..elapsed_ms + interval_ms).contains(&check.time_ms);
+            let schedules = self.groups.iter().map(|(group, _)| self.ticks(group)).chain([self.schedule()]);
+            let next_ms =
+                schedules.map(|ticks| ticks.next_after(TimestampMs(elapsed_ms)).0).fold(i64::MAX, i64::min);
+            let due = |check: &&super::AlertCheck| (elapsed_ms..next_ms).contains(&check.time_ms);
             let checks = self.test.alert_rule_test.iter().filter(due);
             failures.extend(checks.filter_map(|check| self.check_alerts(check)));
-            elapsed_ms += interval_ms;
+            elapsed_ms = next_ms;
         }
         for check in &self.test.promql_expr_test {
             failures.extend(self.check_expr(check));
@@ -203,12 +205,25 @@ impl<'a> Runner<'a> {
         failures
     }
 
-    /// Evaluates all groups and returns the errors of their rules.
-    fn step(&mut self) -> Vec<TestFailure> {
+    /// The times at which all rules are evaluated, from the start of the test.
+    fn schedule(&self) -> Schedule {
+        Schedule { interval_ms: self.file.evaluation_interval_ms, phase_ms: 0 }
+    }
+
+    fn ticks(&self, group: &RuleGroup) -> Schedule {
+        self.schedule().divided(group.alert_interval_ms.unwrap_or(0))
+    }
+
+    /// Evaluates the rules that are due, and returns their errors.
+    fn step(&mut self, elapsed: TimestampMs) -> Vec<TestFailure> {
         let mut errors = Vec::new();
         for index in 0..self.groups.len() {
+            if !self.ticks(self.groups[index].0).includes(elapsed) {
+                continue;
+            }
             let (group, state) = self.groups[index].clone();
-            let state = self.evaluate(group, &state);
+            let due = (!self.schedule().includes(elapsed)).then(|| group.rules_with_alert_interval());
+            let state = self.evaluate(group, &state, due.as_deref());
             for (rule, state) in group.rules.iter().zip(&state.rules) {
                 if let RuleHealth::Failed(reason) = &state.health {
                     let time = format_duration(self.now.0 - self.test.start.0);
@@ -223,11 +238,11 @@ impl<'a> Runner<'a> {
         errors
     }
 
-    fn evaluate(&mut self, group: &RuleGroup, state: &GroupState) -> GroupState {
+    fn evaluate(&mut self, group: &RuleGroup, state: &GroupState, due: Option<&[bool]>) -> GroupState {
         let external_labels = self.external_labels.clone();
         let server =
             ServerContext { external_labels: &external_labels, external_url: &self.test.external_url };
-        let mut evaluation = GroupEvaluation::new(group, state, self.now, 0, server);
+        let mut evaluation = GroupEvaluation::new(group, state, self.now, 0, server).only(due);
         loop {
             match evaluation.next() {
                 EvaluationStep::Query { text, time } => {
