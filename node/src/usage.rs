@@ -166,6 +166,7 @@ impl UsageRecorder {
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
             is_part: false,
+            plans: None,
         };
         let response = self.queries.global_view().query(request, &BTreeSet::new()).await?;
         response

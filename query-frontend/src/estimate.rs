@@ -186,6 +186,7 @@ mod tests {
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
             is_part: false,
+            plans: None,
         };
         let end_others = async {
             tokio::time::sleep(Duration::from_millis(300)).await;

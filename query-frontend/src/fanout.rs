@@ -127,6 +127,13 @@ impl SeriesSource for QuorumSource {
             .map(ToString::to_string)
             .collect()
     }
+
+    fn is_local(&self, selection: &Selection) -> bool {
+        self.state.serving().is_ok_and(|serving| {
+            let mut readers = serving.coordinator.assign_shards(selection).shards.into_keys();
+            readers.all(|node| node.as_ref() == Some(serving.cluster.id()))
+        })
+    }
 }
 
 impl QuorumSource {

@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use saturn_model::work::{Refund, WorkBudget};
 use saturn_model::{Selection, TenantId};
-use saturn_promql::{EvalParams, Execution, Progress, QueryResult, Scan, ScanResult, SelectorRequest};
+use saturn_promql::{
+    EvalParams, Execution, Progress, QueryResult, Scan, ScanResult, SelectorRequest, StandingPlans,
+};
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, info_span};
 
@@ -46,6 +48,44 @@ impl<S: SeriesSource> Frontend<S> {
         params: EvalParams,
         position: Option<&S::Position>,
     ) -> Result<Evaluation, QueryError> {
+        if let Some(plans) = self.standing_plans(query.request, &params) {
+            match Box::pin(self.execute(query, params.clone(), position, Some(plans))).await {
+                Err(QueryError::Execution(_) | QueryError::OutOfMemory(_) | QueryError::Invalid { .. }) => {
+                    plans.record_failure(&query.request.text, params.start);
+                }
+                outcome => {
+                    self.metrics.standing.inc();
+                    return outcome;
+                }
+            }
+        }
+        self.execute(query, params, position, None).await
+    }
+
+    /// The plans that a query should try. They are of no use for series that other nodes aggregate.
+    fn standing_plans<'a>(
+        &self,
+        request: &'a QueryRequest,
+        params: &EvalParams,
+    ) -> Option<&'a Arc<StandingPlans>> {
+        let plans = request.plans.as_ref().filter(|plans| !plans.has_failed(&request.text, params.start))?;
+        let tenant = request.context.tenants.first()?.clone();
+        let now =
+            Selection { tenant, matchers: Vec::new(), start: params.start, end: params.end, windows: None };
+        if self.source.is_local(&now) {
+            return Some(plans);
+        }
+        plans.clear();
+        None
+    }
+
+    async fn execute(
+        &self,
+        query: &ParsedQuery<'_>,
+        params: EvalParams,
+        position: Option<&S::Position>,
+        plans: Option<&Arc<StandingPlans>>,
+    ) -> Result<Evaluation, QueryError> {
         let _refund = Refund::of_following_charges();
         let text = &query.request.text;
         let passes = passes_of(&query.expr);
@@ -54,8 +94,11 @@ impl<S: SeriesSource> Frontend<S> {
 
         let expr = Arc::clone(&query.expr);
         let memory = self.memory.for_request(query.request.context.is_critical);
-        let planning =
-            evaluate(text, text.len().saturating_pow(2), move |_| Execution::new(expr, params, memory));
+        let standing = plans.map(|plans| (Arc::clone(plans), text.clone()));
+        let planning = evaluate(text, text.len().saturating_pow(2), move |_| match standing {
+            Some((plans, text)) => Execution::standing(expr, params, memory, (&plans, &text)),
+            None => Execution::new(expr, params, memory),
+        });
         let mut execution = planning.await?;
 
         let mut results: Vec<ScanResult> = Vec::new();
@@ -106,6 +149,9 @@ impl<S: SeriesSource> Frontend<S> {
                 Gap::Unexpected(text) => result.annotations.warn(query.expr.span, text),
                 Gap::Accepted(text) => result.annotations.info(query.expr.span, text),
             }
+        }
+        if let Some(plans) = plans.filter(|_| !missing.is_empty()) {
+            plans.forget_values();
         }
         missing.sort();
         missing.dedup();

@@ -105,6 +105,11 @@ pub trait SeriesSource: Send + Sync + 'static {
 
     /// The names of the nodes that would scan a selection.
     fn readers(&self, selection: &Selection) -> Vec<String>;
+
+    /// Whether this node would scan all of a selection itself.
+    fn is_local(&self, _selection: &Selection) -> bool {
+        false
+    }
 }
 
 /// Limits of the frontend as a whole. Tenant limits are in [`Limits`].
@@ -483,6 +488,7 @@ mod tests {
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
             is_part: false,
+            plans: None,
         };
         let key = |request: &QueryRequest| {
             cache_key(

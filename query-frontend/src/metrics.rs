@@ -49,6 +49,8 @@ saturn_model::metrics! {
         pub(crate) fetched_samples: Counter => "saturn_query_frontend_fetched_samples",
         /// Selectors evaluated by aggregation pushdown, without fetching their samples.
         pub(crate) aggregated_selectors: Counter => "saturn_query_frontend_aggregated_selectors",
+        /// Queries of rules that used a standing plan.
+        pub(crate) standing: Counter => "saturn_query_frontend_standing_queries",
         /// Partial aggregations that this node computed for queries of other nodes.
         pub(crate) pushdowns: Counter => "saturn_query_frontend_partial_aggregations",
         /// Steps of range queries that were looked up in the results cache.

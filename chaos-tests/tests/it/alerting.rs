@@ -14,6 +14,7 @@ mod quorum_loss;
 mod recomputation;
 mod side_by_side;
 mod slos;
+mod standing_plans;
 mod system;
 
 pub(crate) use saturn_chaos_tests::alerting::{WebhookReceiver, configure, set_rules, signal};

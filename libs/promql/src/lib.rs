@@ -39,8 +39,8 @@ pub use error::{EvalError, ParseError, ParseErrorKind};
 pub use eval::{
     EvalParams, Execution, IsCancelled, NameRemoval, Progress, QueryPart, QueryResult, Queryable,
     SampleStats, SampleValue, Scan, ScanPlan, ScanResult, Scanner, SelectorHints, SelectorRequest,
-    SourceError, SplitQuery, StagePlan, StartTimestamps, Value, VectorSample, condensed, evaluate,
-    is_range_independent, swap_source_label, without_source_labels,
+    SourceError, SplitQuery, StagePlan, StandingPlans, StartTimestamps, Value, VectorSample, condensed,
+    evaluate, is_range_independent, swap_source_label, without_source_labels,
 };
 pub use functions::{Function, FunctionId, Variadic, function_named};
 pub use go_compat::{

@@ -73,6 +73,7 @@ pub(super) fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Re
         age_max: Duration::ZERO,
         filters: params.filters()?,
         is_part: false,
+        plans: None,
         resolution: match params.get("max_source_resolution") {
             None | Some("auto") => ReadResolution::Auto,
             Some(_) => match params.duration_ms("max_source_resolution")? {

@@ -20,6 +20,7 @@ pub(super) fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams
         timeout: _,
         cache: _,
         is_part: _,
+        plans: _,
     } = request;
     (params.step_ms > 0 && is_range_independent(expr)).then(|| CacheKey {
         tenants: context.tenants.clone(),

@@ -1,10 +1,11 @@
 //! The request and the response of a query.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_api::LabelFilters;
 use saturn_model::{GapAggregate, MemoryReservation, QueryWindows, TimestampMs};
-use saturn_promql::{SampleStats, SelectorHints, Value};
+use saturn_promql::{SampleStats, SelectorHints, StandingPlans, Value};
 
 use crate::admission::QueryContext;
 
@@ -31,6 +32,8 @@ pub struct QueryRequest {
     pub filters: LabelFilters,
     /// Whether this is a part of a query across regions, which may have the many steps of a subquery.
     pub is_part: bool,
+    /// The standing plans of the rule group that repeats this query. Only for one tenant, without filters.
+    pub plans: Option<Arc<StandingPlans>>,
 }
 
 /// The choice between downsampled data and raw samples.

@@ -85,6 +85,7 @@ pub(crate) async fn evaluate_parts(
             resolution: if request.reads_raw_samples { ReadResolution::Raw } else { ReadResolution::Auto },
             filters: filters.clone(),
             is_part: true,
+            plans: None,
         })
     };
     let held = frontend.memory.empty_reservation();

@@ -65,7 +65,9 @@ pub(crate) async fn scan(part: &Arc<Part>, position: Option<&ReadPosition>) -> R
         pass.evaluated = Evaluated::LongWindows(windows, older);
     }
     differing.extend(run(part, pass, Freshness { position, age_max: job.age_max }).await?);
-    serving.coordinator.count_differing(differing.len());
+    serving
+        .coordinator
+        .count_differing(differing.iter().filter(|(_, series)| !job.scan.lacks_labels_of(*series)).count());
 
     let mut incomplete = owners.divided(&part.shards);
     for (shard, fingerprint) in differing {
@@ -221,7 +223,8 @@ impl LocalScan {
         Ok((feed.take()?, differing))
     }
 
-    /// Passes the series of these shards to `feed`, if they equal those of the other replicas. Returns the others.
+    /// Passes the series of these shards to `feed`, if they equal those of the other replicas. Returns the others, and
+    /// those whose labels are needed but were not read.
     fn scan_shards(
         &self,
         shards: impl Iterator<Item = PeerDigests>,
@@ -242,7 +245,12 @@ impl LocalScan {
             self.part.record_progress();
             let PeerDigests { shard, epoch, .. } = digests;
             let mut add = |fingerprint, series: &SeriesColumns| {
-                if owners.is_whole(fingerprint, &[shard])? { feed.add(series) } else { Ok(()) }
+                if job.scan.lacks_labels_of(fingerprint) {
+                    differing.insert((shard, fingerprint));
+                } else if owners.is_whole(fingerprint, &[shard])? {
+                    feed.add(fingerprint, series)?;
+                }
+                Ok(())
             };
 
             let skipped = if let Evaluated::Compared = self.pass.evaluated {

@@ -92,7 +92,7 @@ fn evaluate(part: &Part, mut copies: Vec<SeriesColumns>) -> Result<(), ScanError
         for other in others {
             merged.merge_copy(other);
         }
-        feed.add(merged)?;
+        feed.add(Fingerprint::of(&part.context.job.selection.tenant, merged.labels.as_encoded()), merged)?;
     }
     feed.finish()
 }

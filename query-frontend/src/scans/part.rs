@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use saturn_cluster::{Serving, inline};
-use saturn_model::{Matcher, MemoryPool, MemoryReservation, SeriesColumns, ShardId, UnreadRange, work};
+use saturn_model::{
+    Fingerprint, Matcher, MemoryPool, MemoryReservation, SeriesColumns, ShardId, UnreadRange, work,
+};
 use saturn_promql::{EvalError, IsCancelled, ScanResult, Scanner};
 use saturn_replication::MissingShard;
 use tokio::sync::mpsc;
@@ -182,7 +184,7 @@ impl<'a> Feed<'a> {
         Self { part, scanner: Scanner::new(&part.context.job.scan), unread: UnreadRange::default() }
     }
 
-    pub(crate) fn add(&mut self, series: &SeriesColumns) -> Result<(), ScanError> {
+    pub(crate) fn add(&mut self, fingerprint: Fingerprint, series: &SeriesColumns) -> Result<(), ScanError> {
         let job = &self.part.context.job;
         let matches =
             |matcher: &Matcher| matcher.matches(series.labels.get(matcher.name()).unwrap_or_default());
@@ -196,6 +198,7 @@ impl<'a> Feed<'a> {
         if job.names_tenant {
             series.to_mut().labels = with_tenant_label(&series.labels, &job.selection.tenant);
         }
+        self.scanner.identify(fingerprint);
         // Entering the evaluation changes counters that all threads of the query share.
         if self.scanner.add_without_evaluating(&series) {
             return Ok(());

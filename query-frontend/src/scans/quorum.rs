@@ -128,7 +128,7 @@ fn evaluate(part: &Part, all: Vec<SeriesColumns>, whole_shards: Option<&[ShardId
     for series in all {
         let fingerprint = Fingerprint::of(&job.selection.tenant, series.labels.as_encoded());
         if whole_shards.map_or(Ok(true), |shards| owners.is_whole(fingerprint, shards))? {
-            feed.add(&series)?;
+            feed.add(fingerprint, &series)?;
         }
     }
     feed.finish()

@@ -35,7 +35,7 @@ use saturn_cluster::store::ShardStore;
 use saturn_cluster::{StoreEntry, failpoints};
 use saturn_model::work::{self, WorkLimits};
 use saturn_model::{Limits, MemoryReservation, TenantId, TimestampMs, is_stale_nan};
-use saturn_promql::{SampleValue, VectorSample, format_value};
+use saturn_promql::{SampleValue, StandingPlans, VectorSample, format_value};
 use saturn_query_frontend::CacheMode;
 use saturn_ruler::recompute::Backlog;
 use saturn_ruler::rules::{
@@ -58,6 +58,9 @@ use crate::timing::Timing;
 /// failure, the new leader repeats the later ones, with the same results.
 const CHECKPOINT_INTERVAL_MS: i64 = 60_000;
 
+/// The standing plans of all tenants may take this part of what the work of one may.
+const PLAN_MEMORY_DIVISOR: usize = 2;
+
 /// The evaluation loop and state of one rule group.
 pub(crate) struct Evaluator {
     pub(crate) context: Arc<EvaluationContext>,
@@ -77,6 +80,8 @@ pub(crate) struct Evaluator {
     early: EarlyAlerts,
     /// For each rule, whether it is evaluated at the ticks between the intervals.
     frequent: Vec<bool>,
+    /// `None` if the group reads other tenants or regions, or is recomputed.
+    plans: Option<Arc<StandingPlans>>,
     share: Arc<TenantShare>,
     /// The memory of the group's state, in the tenant's share.
     memory: MemoryReservation,
@@ -152,6 +157,8 @@ impl Evaluator {
         let independent_queries = group.prefetchable_queries().into_iter().map(str::to_owned).collect();
         let derived =
             derived::Derived::new(&stored, &group, schedule, backlog, context.now().0).map(Arc::new);
+        let plans = (derived.is_none() && !group.has_sources())
+            .then(|| Arc::new(StandingPlans::new([share.plan_memory.clone(), context.plan_memory.clone()])));
         let group = context.index.register(IndexedGroup {
             name: name.clone(),
             rules: group,
@@ -174,6 +181,7 @@ impl Evaluator {
             status,
             early,
             frequent,
+            plans,
             share,
             memory,
             quarantined_until_ms: AtomicI64::new(0),
@@ -209,11 +217,19 @@ impl Evaluator {
         self.status.lock().provisional.is_some()
     }
 
-    /// Reads the tenant's limits, and applies the one on the memory of its rules.
+    /// Reads the tenant's limits, and applies those on the memory of its rules.
     fn limits(&self) -> Result<Limits, AlertingError> {
         let limits = self.store.limits(self.tenant())?;
-        self.share.memory.set_bytes_max(limits.rule_memory_max.min(self.context.pool.tenant_bytes_max()));
+        let bytes_max = self.context.pool.tenant_bytes_max();
+        self.share.memory.set_bytes_max(limits.rule_memory_max.min(bytes_max));
+        self.share.plan_memory.set_bytes_max(limits.rule_memory_max);
+        self.context.plan_memory.set_bytes_max(bytes_max / PLAN_MEMORY_DIVISOR);
         Ok(limits)
+    }
+
+    /// Makes the next queries read their samples, instead of sharing the values of earlier ones.
+    fn forget_values(&self) {
+        self.plans.iter().for_each(|plans| plans.forget_values());
     }
 
     pub(crate) fn tenant(&self) -> &TenantId {
@@ -382,6 +398,8 @@ impl Evaluator {
         let mut unwritten = Vec::new();
         // A total stores its values itself.
         let mut stored_rule = None;
+        let mut queried_rule = None;
+        self.forget_values();
         loop {
             let (rule, began) = (evaluation.rule(), Instant::now());
             let reads_own_output = |text: &str| !self.independent_queries.contains(text);
@@ -395,9 +413,12 @@ impl Evaluator {
                     self.store.confirm().await?;
                 }
                 self.write(std::mem::take(&mut unwritten), evaluation).await?;
+                self.forget_values();
             }
             match evaluation.next() {
                 EvaluationStep::Query { text, time } => {
+                    // Further queries of a rule come from its templates.
+                    let plans = self.plans.as_ref().filter(|_| queried_rule.replace(rule) != Some(rule));
                     let quarantined = quarantine.clone().map(RuleQueryResult::Failed);
                     let result = match quarantined {
                         Some(result) => result,
@@ -406,7 +427,7 @@ impl Evaluator {
                                 stored_rule = Some(rule);
                                 result
                             }
-                            None => self.query(text, time, prefetched).await,
+                            None => self.query(text, time, prefetched, plans).await,
                         },
                     };
                     if budget.0 != rule {
@@ -447,6 +468,7 @@ impl Evaluator {
     ) {
         let context = &self.context;
         let mut current = None;
+        self.forget_values();
         let mut budget = context.pool.budget(self.tenant(), limits);
         loop {
             let rule = evaluation.rule();
@@ -464,6 +486,8 @@ impl Evaluator {
                             let query = RuleQuery {
                                 lookback_ms: lookback_ms(time),
                                 age_max: AGE_MAX,
+                                // The queries of provisional evaluations are rare, and differ from the others.
+                                plans: self.plans.as_ref().filter(|_| lookback_ms(time).is_none()),
                                 ..RuleQuery::instant(&text, time).of_group(&self.group.rules)
                             };
                             context.querier.query(self.tenant(), query).await
@@ -487,6 +511,7 @@ impl Evaluator {
         text: &str,
         time: TimestampMs,
         prefetched: &mut PrefetchedResults,
+        plans: Option<&Arc<StandingPlans>>,
     ) -> RuleQueryResult {
         let calendar = self.derived.as_ref().and_then(|derived| derived.plan.calendar.as_ref());
         if let Some(calendar) = calendar.filter(|calendar| calendar.is_in(text)) {
@@ -502,7 +527,8 @@ impl Evaluator {
         // A recomputed group learns only of the samples that arrive after its evaluation.
         let may_be_stale = self.independent_queries.contains(text) && self.derived.is_none();
         let age_max = if may_be_stale { AGE_MAX } else { Duration::ZERO };
-        let query = RuleQuery { age_max, ..RuleQuery::instant(text, time).of_group(&self.group.rules) };
+        let query =
+            RuleQuery { age_max, plans, ..RuleQuery::instant(text, time).of_group(&self.group.rules) };
         self.context.querier.query(self.tenant(), query).await
     }
 

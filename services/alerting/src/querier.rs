@@ -7,6 +7,7 @@ use std::time::Duration;
 use saturn_api::{Caller, LabelFilters, Tenants, WorkPool, select_tenants};
 use saturn_cluster::{NodeState, Serving};
 use saturn_model::{MemoryPool, TenantId, TenantSelector, TimestampMs};
+use saturn_promql::StandingPlans;
 use saturn_query_frontend::{
     CacheMode, GlobalView, QueryContext, QueryError, QueryRequest, QueryResponse, QueryTime, ReadResolution,
     StoredSeries,
@@ -28,6 +29,8 @@ pub(crate) struct RuleQuery<'a> {
     pub(crate) cache: CacheMode,
     /// The group whose source tenants and regions are queried. With `None`, the query reads the tenant's own data.
     pub(crate) sources: Option<&'a RuleGroup>,
+    /// The plans of its group, if this is the query of a rule.
+    pub(crate) plans: Option<&'a Arc<StandingPlans>>,
 }
 
 impl<'a> RuleQuery<'a> {
@@ -42,6 +45,7 @@ impl<'a> RuleQuery<'a> {
             is_background: false,
             cache: CacheMode::Use,
             sources: None,
+            plans: None,
         }
     }
 
@@ -165,6 +169,7 @@ impl Querier {
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
             is_part: false,
+            plans: query.plans.cloned(),
         };
         let budget = self.pool.budget(&tenant.id, tenant.limits.work());
         let response = Arc::clone(&budget).scope(self.view.query(request, &regions)).await;

@@ -17,7 +17,7 @@ use saturn_cluster::{
     encode_json,
 };
 use saturn_ingest::{CountedRequests, Ingest, IngestDelays};
-use saturn_model::{ShardId, TenantId, TimestampMs};
+use saturn_model::{MemoryPool, ShardId, TenantId, TimestampMs};
 use saturn_query_frontend::GlobalView;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde::Serialize;
@@ -123,6 +123,7 @@ impl Alerting {
             external_labels: config.external_labels.clone(),
             external_url: config.external_url.clone(),
             pool: paths.pool.clone(),
+            plan_memory: MemoryPool::unlimited(),
             is_enabled: config.evaluates_rules,
             concurrency: config.concurrency,
             slots: FairQueue::new(

@@ -5,8 +5,8 @@
 
 pub(super) mod groups;
 mod histogram_totals;
-mod rank;
-mod totals;
+pub(super) mod rank;
+pub(super) mod totals;
 
 use std::ops::Range;
 
@@ -160,7 +160,7 @@ impl Evaluator<'_> {
 }
 
 /// The labels of the group that a series belongs to.
-fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
+pub(super) fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
     labels.filter(|name| retains_label(grouping, name))
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Source: `VectorscalarBinop` in Prometheus's `engine.go`.
 
-mod floats;
+pub(super) mod floats;
 pub(super) mod partners;
 pub(super) mod vector_matching;
 

@@ -26,6 +26,7 @@ use crate::eval::plan::tree::{NodeId, QueryTree};
 use crate::eval::plan::{Optimizations, PlannedScan, plan};
 use crate::eval::root::sorted_matrix;
 use crate::eval::scan::{Output, Scan, ScanResult, Scanner};
+use crate::eval::standing::{StandingPlans, StandingRun};
 
 /// The lowest memory limit of a query with aggregation pushdown. It holds four million groups and steps.
 const AGGREGATION_BYTES_MIN: usize = 128 << 20;
@@ -55,6 +56,8 @@ pub struct Execution {
     operand_notes: HashMap<NodeId, Notes>,
     /// The result, if the query is a range selector.
     samples: Option<(Vec<SeriesColumns>, Reservation)>,
+    /// Replaces the rounds, until it has given its values.
+    standing: Option<StandingRun>,
 }
 
 #[derive(Debug)]
@@ -96,12 +99,36 @@ impl Execution {
         }
 
         let tree = Arc::new(QueryTree::new(expr, &params));
-        let optimizations = Optimizations::Assumptions;
-        let rounds = plan(&tree, &params, optimizations);
+        let rounds = plan(&tree, &params, Optimizations::Assumptions);
         if rounds.iter().flatten().flat_map(|scan| &scan.pipelines).any(Pipeline::is_aggregated) {
             params.bytes_max = params.bytes_max.max(AGGREGATION_BYTES_MIN);
         }
+        Self::of_rounds(tree, rounds, params, memory)
+    }
 
+    /// Prepares an instant query that uses its standing plan, and extends that. The text of the query identifies the plan.
+    /// The series of the result are in no order, and there are no annotations about the parts that the plan covers.
+    ///
+    /// # Errors
+    ///
+    /// After any error, here or later, an ordinary execution may succeed.
+    pub fn standing(
+        expr: Arc<Expr>,
+        params: EvalParams,
+        memory: MemoryPool,
+        (plans, text): (&Arc<StandingPlans>, &str),
+    ) -> Result<Self, EvalError> {
+        let tree = Arc::new(QueryTree::new(expr, &params));
+        let standing = Some(StandingRun::new(plans, text, &tree, &params)?);
+        Ok(Self { standing, ..Self::of_rounds(tree, VecDeque::new(), params, memory)? })
+    }
+
+    fn of_rounds(
+        tree: Arc<QueryTree>,
+        rounds: VecDeque<Vec<PlannedScan>>,
+        params: EvalParams,
+        memory: MemoryPool,
+    ) -> Result<Self, EvalError> {
         let budget = Budget::new(&params, memory);
         budget.check(Grid::of(&params).count)?;
         Ok(Self {
@@ -109,10 +136,11 @@ impl Execution {
             tree,
             params,
             budget,
-            optimizations,
+            optimizations: Optimizations::Assumptions,
             computed: RefCell::default(),
             operand_notes: HashMap::default(),
             samples: None,
+            standing: None,
         })
     }
 
@@ -149,7 +177,20 @@ impl Execution {
         results: Vec<ScanResult>,
         cancelled: IsCancelled<'_>,
     ) -> Result<Progress, EvalError> {
-        self.accept(results, cancelled)?;
+        if let Some(standing) = &self.standing
+            && results.is_empty()
+            && let scans = standing.scans(&self.params, &self.budget)
+            && !scans.is_empty()
+        {
+            return Ok(Progress::Scans(scans));
+        }
+        match self.standing.take() {
+            Some(standing) => {
+                self.computed = standing.finish(results, &self.tree, &self.budget, cancelled)?.into()
+            }
+            None => self.accept(results, cancelled)?,
+        }
+
         match self.rounds.pop_front() {
             Some(round) => {
                 let scans = round
@@ -244,6 +285,7 @@ impl Execution {
             budget: self.budget.clone(),
             pipelines: Vec::new(),
             held: HashMap::default(),
+            numbers: None,
         };
 
         for pipeline in &pipelines {

@@ -2,7 +2,8 @@
 //!
 //! `plan` finds the operations that can be applied to a few series at a time, `scan` runs them wherever the series
 //! are read, and `execution` evaluates the rest of the query from their results. All three use the one evaluator in
-//! `engine`, whose vectors have a row of step values for each series. An instant query has one step.
+//! `engine`, whose vectors have a row of step values for each series. An instant query has one step. `standing` saves
+//! the work on labels for queries that are repeated.
 //!
 //! The semantics follow Prometheus's `promql/engine.go` and `functions.go` (3.x). Each submodule names its
 //! source.
@@ -26,6 +27,7 @@ mod scan;
 mod select;
 mod sort;
 mod split;
+mod standing;
 
 pub use base::params::{
     EvalParams, IsCancelled, NameRemoval, QueryResult, Queryable, SampleStats, SampleValue, SelectorHints,
@@ -39,3 +41,4 @@ pub use invariance::is_range_independent;
 pub(crate) use plan::Optimizations;
 pub use scan::{Scan, ScanResult, Scanner};
 pub use split::{QueryPart, SplitQuery, swap_source_label, without_source_labels};
+pub use standing::StandingPlans;

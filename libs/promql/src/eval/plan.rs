@@ -1,7 +1,7 @@
 //! Plans a query: a pipeline for each selector, grouped into scans that each read their series once, and ordered
 //! into rounds so that the "one" side of a join is known before the other is read.
 
-mod filters;
+pub(super) mod filters;
 pub(super) mod operations;
 pub(super) mod pipeline;
 pub(super) mod tree;
@@ -93,7 +93,7 @@ fn request_of_node(
     }
 }
 
-fn restrict(request: &mut SelectorRequest, required: &[&Matcher]) {
+pub(super) fn restrict(request: &mut SelectorRequest, required: &[&Matcher]) {
     for matcher in required {
         if !request.matchers.contains(matcher) {
             request.matchers.push((*matcher).clone());

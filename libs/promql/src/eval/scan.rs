@@ -4,6 +4,7 @@
 //! reach exactly one scanner, with all its samples.
 
 mod batch;
+pub(super) mod numbered;
 mod partial;
 mod result;
 mod scanner;
@@ -12,7 +13,7 @@ mod wire;
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use saturn_model::{Matcher, TimestampMs};
+use saturn_model::{Fingerprint, Matcher, TimestampMs};
 
 use crate::ast::{ExprKind, Grouping};
 use crate::eval::base::budget::Budget;
@@ -24,6 +25,7 @@ use crate::eval::engine::{Held, NodeKey};
 use crate::eval::plan::operations::selector_of;
 use crate::eval::plan::pipeline::{Pipeline, Sink};
 use crate::eval::plan::tree::{NodeId, QueryTree};
+use numbered::SeriesNumbers;
 pub(super) use partial::Output;
 pub use result::ScanResult;
 pub use scanner::Scanner;
@@ -36,6 +38,8 @@ pub struct Scan {
     pub(super) budget: Budget,
     pub(super) pipelines: Vec<Pipeline>,
     pub(super) held: HashMap<NodeKey, Held>,
+    /// Set if the scan belongs to a standing plan.
+    pub(super) numbers: Option<Arc<SeriesNumbers>>,
 }
 
 impl Scan {
@@ -58,8 +62,11 @@ impl Scan {
     }
 
     /// The names of the only labels that the result depends on, or `None` if it needs all. A source may omit the
-    /// others.
+    /// others, except as [`Scan::lacks_labels_of`] says.
     pub fn needed_labels(&self) -> Option<Vec<&str>> {
+        if let Some(numbers) = &self.numbers {
+            return (!numbers.is_empty()).then(Vec::new);
+        }
         let mut names = METADATA.to_vec();
         for pipeline in &self.pipelines {
             if pipeline.uses_labels || pipeline.drops_names && !pipeline.has_one_metric {
@@ -75,6 +82,11 @@ impl Scan {
             }
         }
         Some(names)
+    }
+
+    /// Whether a series needs all its labels, although the others do not.
+    pub fn lacks_labels_of(&self, series: Fingerprint) -> bool {
+        self.numbers.as_ref().is_some_and(|numbers| !numbers.is_empty() && !numbers.contains_key(&series))
     }
 
     /// Whether the result depends only on the newest sample of each series up to `end`. A source may omit the others.

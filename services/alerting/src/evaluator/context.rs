@@ -45,6 +45,8 @@ pub(crate) struct EvaluationContext {
     pub(crate) concurrency: usize,
     pub(crate) slots: FairQueue,
     pub(crate) tenants: Mutex<HashMap<TenantId, Weak<TenantShare>>>,
+    /// The memory of all standing plans.
+    pub(crate) plan_memory: MemoryPool,
     pub(crate) crashes: CrashLog,
     /// Held while a group is evaluated that was running during a crash.
     pub(crate) suspects: tokio::sync::Mutex<()>,
@@ -68,6 +70,8 @@ pub(crate) struct TenantShare {
     pub(crate) queued: Semaphore,
     /// The memory of the groups' states.
     pub(crate) memory: MemoryPool,
+    /// That of their standing plans. It is separate, so that a cache cannot make a rule fail.
+    pub(crate) plan_memory: MemoryPool,
 }
 
 impl EvaluationContext {
@@ -77,6 +81,7 @@ impl EvaluationContext {
             let share = Arc::new(TenantShare {
                 queued: Semaphore::new(self.concurrency),
                 memory: MemoryPool::unlimited(),
+                plan_memory: MemoryPool::unlimited(),
             });
             tenants.retain(|_, share| share.strong_count() > 0);
             tenants.insert(tenant.clone(), Arc::downgrade(&share));

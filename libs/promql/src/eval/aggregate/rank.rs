@@ -120,7 +120,7 @@ struct Rank {
 
 /// The key of a [`Rank`]. It is never 0, and `u64::MAX` only for an absent value.
 #[inline]
-fn key_of(op: AggregateOp, value: f64) -> u64 {
+pub(crate) fn key_of(op: AggregateOp, value: f64) -> u64 {
     if is_absent(value) {
         return u64::MAX;
     }

@@ -11,7 +11,7 @@ use crate::eval::base::row::{ABSENT, Row, covering, widen};
 use crate::eval::base::vectors::vectorized;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Column<A> {
+pub(crate) struct Column<A> {
     first: usize,
     cells: Vec<A>,
     /// Whether each cell has received a value.
@@ -63,11 +63,17 @@ impl<A: Accumulator> Column<A> {
     }
 }
 
+fn of_groups<A: Accumulator>(groups: usize, members: impl Iterator<Item = (usize, f64)>) -> Vec<f64> {
+    let mut cells: Vec<Option<A>> = vec![None; groups];
+    members.for_each(|(group, value)| cells[group].get_or_insert_default().add(value));
+    cells.into_iter().map(|cell| cell.map_or(ABSENT, A::finish)).collect()
+}
+
 /// Defines [`Totals`] with a variant for each operator and its accumulator.
 macro_rules! totals {
     ($($op:ident($accumulator:ty)),*) => {
         #[derive(Debug, Serialize, Deserialize)]
-        pub(super) enum Totals {
+        pub(crate) enum Totals {
             $($op(Column<$accumulator>)),*
         }
 
@@ -76,6 +82,18 @@ macro_rules! totals {
             pub(super) fn new(op: AggregateOp) -> Self {
                 match op {
                     $(AggregateOp::$op => Self::$op(Column::default()),)*
+                    _ => unreachable!("{} has a parameter", op.name()),
+                }
+            }
+
+            /// Aggregates one step of several groups. Each of `members` is a group and a value.
+            pub(crate) fn of_groups(
+                op: AggregateOp,
+                groups: usize,
+                members: impl Iterator<Item = (usize, f64)>,
+            ) -> Vec<f64> {
+                match op {
+                    $(AggregateOp::$op => of_groups::<$accumulator>(groups, members),)*
                     _ => unreachable!("{} has a parameter", op.name()),
                 }
             }

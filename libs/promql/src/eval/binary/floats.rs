@@ -1,20 +1,27 @@
 //! Applies an arithmetic or comparison operator to whole rows of floats.
 
-use crate::ast::{Binary, BinaryOp};
+use crate::ast::{Binary, BinaryOp, Cardinality};
 use crate::eval::base::row::{ABSENT, is_absent};
 use crate::eval::element::{compare, scalar_result};
 
 /// The operand that a row is combined with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OtherOperand {
+pub(crate) enum OtherOperand {
     Right,
     LeftScalar,
     /// A filtering comparison keeps this operand's value.
     LeftVector,
 }
 
+impl OtherOperand {
+    /// The operand that the "many" side of a join is combined with.
+    pub(crate) fn of_many_side(binary: &Binary) -> Self {
+        if binary.matching.cardinality == Cardinality::OneToMany { Self::LeftVector } else { Self::Right }
+    }
+}
+
 /// Replaces `own` by the results. None of `others` is absent.
-pub(super) fn combine_floats(binary: &Binary, own: &mut [f64], others: &[f64], side: OtherOperand) {
+pub(crate) fn combine_floats(binary: &Binary, own: &mut [f64], others: &[f64], side: OtherOperand) {
     // Each arm is compiled into its own loop, which then uses vector instructions.
     match binary.op {
         BinaryOp::Add => apply(own, others, side, |left, right| left + right),

@@ -18,7 +18,7 @@ use crate::eval::base::claims::{Claims, Collision};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::label_growth::charge_growth;
 use crate::eval::base::names::{Duplicates, is_metadata, merge_duplicates, without_metadata};
-use crate::eval::base::params::SampleValue;
+use crate::eval::base::params::{NameRemoval, SampleValue};
 use crate::eval::base::row::{Cell, Row};
 use crate::eval::binary::floats::{OtherOperand, combine_floats};
 use crate::eval::binary::partners::{Partners, encode_signature};
@@ -66,7 +66,7 @@ impl Evaluator<'_> {
             binary,
             partners,
             claims,
-            delays_name_removal: self.delays_name_removal(),
+            name_removal: self.params.name_removal,
             result: many.empty_like(),
             matched: HashMap::default(),
             annotations: BTreeMap::new(),
@@ -118,7 +118,7 @@ struct Pairing<'a> {
     binary: &'a Binary,
     partners: &'a Partners,
     claims: &'a RefCell<Claims>,
-    delays_name_removal: bool,
+    name_removal: NameRemoval,
     result: Block,
     /// The steps at which each signature had a match. Only `fill_left` needs them.
     matched: HashMap<Box<str>, Row>,
@@ -156,7 +156,7 @@ impl Pairing<'_> {
         }
 
         for (included, output) in outputs {
-            let name = self.result_name(&many.name, &included)?;
+            let name = result_name(self.binary, &many.name, &included, self.name_removal)?;
             self.record_matches(signature, &name, &output.matched);
             self.result.push(name, output.values)?;
         }
@@ -188,8 +188,7 @@ impl Pairing<'_> {
 
         let results = output.values.values_at_mut(steps.clone());
         results.copy_from_slice(own);
-        let side = if self.is_swapped() { OtherOperand::LeftVector } else { OtherOperand::Right };
-        combine_floats(self.binary, results, one.values_at(steps), side);
+        combine_floats(self.binary, results, one.values_at(steps), OtherOperand::of_many_side(self.binary));
     }
 
     fn combine_cells(&mut self, many: &Row, one: &Row, steps: Range<usize>, output: &mut Output) {
@@ -227,35 +226,40 @@ impl Pairing<'_> {
             }
         }
     }
+}
 
-    /// Arithmetic drops the metric name immediately, even with delayed name removal.
-    fn result_name(&self, many: &SeriesName, included: &Labels) -> Result<SeriesName, EvalError> {
-        let Binary { op, matching, return_bool, .. } = self.binary;
-        let is_kept = |name: &str| match matching.cardinality {
-            _ if op.is_arithmetic() && is_metadata(name) => false,
-            Cardinality::OneToOne => matching.labels.iter().any(|label| label == name) == matching.on,
-            _ => !matching.includes(name),
-        };
+/// Arithmetic drops the metric name immediately, even with delayed name removal.
+pub(crate) fn result_name(
+    binary: &Binary,
+    many: &SeriesName,
+    included: &Labels,
+    name_removal: NameRemoval,
+) -> Result<SeriesName, EvalError> {
+    let Binary { op, matching, return_bool, .. } = binary;
+    let is_kept = |name: &str| match matching.cardinality {
+        _ if op.is_arithmetic() && is_metadata(name) => false,
+        Cardinality::OneToOne => matching.labels.iter().any(|label| label == name) == matching.on,
+        _ => !matching.includes(name),
+    };
 
-        let mut encoded = String::with_capacity(many.labels.as_encoded().len() + included.as_encoded().len());
-        let mut added = included.iter().peekable();
-        for (name, value) in many.labels.iter().filter(|(name, _)| is_kept(name)) {
-            while let Some((name, value)) = added.next_if(|(added, _)| *added < name) {
-                append_label_pair(&mut encoded, name, value);
-            }
+    let mut encoded = String::with_capacity(many.labels.as_encoded().len() + included.as_encoded().len());
+    let mut added = included.iter().peekable();
+    for (name, value) in many.labels.iter().filter(|(name, _)| is_kept(name)) {
+        while let Some((name, value)) = added.next_if(|(added, _)| *added < name) {
             append_label_pair(&mut encoded, name, value);
         }
-        for (name, value) in added {
-            append_label_pair(&mut encoded, name, value);
-        }
-        let labels = labels_of(&encoded);
-        charge_growth(&many.labels, &labels)?;
-
-        if *return_bool && !self.delays_name_removal {
-            return Ok(without_metadata(&labels).into());
-        }
-        Ok(SeriesName { labels, drop_name: *return_bool || many.drop_name && !op.is_arithmetic() })
+        append_label_pair(&mut encoded, name, value);
     }
+    for (name, value) in added {
+        append_label_pair(&mut encoded, name, value);
+    }
+    let labels = labels_of(&encoded);
+    charge_growth(&many.labels, &labels)?;
+
+    if *return_bool && name_removal == NameRemoval::Immediate {
+        return Ok(without_metadata(&labels).into());
+    }
+    Ok(SeriesName { labels, drop_name: *return_bool || many.drop_name && !op.is_arithmetic() })
 }
 
 fn labels_of(encoded: &str) -> Labels {

@@ -93,10 +93,7 @@ impl Evaluator<'_> {
             },
         }?;
 
-        match id {
-            FunctionId::FirstOverTime | FunctionId::LastOverTime => Ok(block),
-            _ => self.drop_names(block, Duplicates::Reject),
-        }
+        if keeps_name(id) { Ok(block) } else { self.drop_names(block, Duplicates::Reject) }
     }
 
     fn changes(
@@ -124,6 +121,11 @@ impl Evaluator<'_> {
         }
         Ok(block)
     }
+}
+
+/// Whether a range function keeps the metric name.
+pub(crate) fn keeps_name(id: FunctionId) -> bool {
+    matches!(id, FunctionId::FirstOverTime | FunctionId::LastOverTime)
 }
 
 fn instant_changes(ranges: RangeInput<'_>, span: Span, change: InstantChange) -> Result<Block, EvalError> {

@@ -13,7 +13,7 @@ use crate::functions::FunctionId;
 const MATCHERS_MAX: usize = 16;
 
 /// For each node, matchers that a series of its value must satisfy to affect the result of the query.
-pub(super) fn required<'a>(tree: &QueryTree, exprs: &[&'a Expr]) -> Vec<Vec<&'a Matcher>> {
+pub(crate) fn required<'a>(tree: &QueryTree, exprs: &[&'a Expr]) -> Vec<Vec<&'a Matcher>> {
     let satisfied = satisfied(tree, exprs);
 
     let mut required: Vec<Vec<&Matcher>> = vec![Vec::new(); exprs.len()];

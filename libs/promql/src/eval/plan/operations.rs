@@ -24,7 +24,7 @@ pub(super) fn is_per_series(call: &Call) -> bool {
 }
 
 /// The label that a call of `label_replace` or `label_join` writes.
-pub(super) fn written_label(call: &Call) -> Option<&[u8]> {
+pub(crate) fn written_label(call: &Call) -> Option<&[u8]> {
     if !matches!(call.function.id, FunctionId::LabelReplace | FunctionId::LabelJoin) {
         return None;
     }
@@ -35,7 +35,7 @@ pub(super) fn written_label(call: &Call) -> Option<&[u8]> {
 }
 
 /// Whether both operands are vectors.
-pub(super) fn is_join(binary: &Binary) -> bool {
+pub(crate) fn is_join(binary: &Binary) -> bool {
     binary.right.value_type() == ValueType::Vector && binary.left.value_type() == ValueType::Vector
 }
 

@@ -1,7 +1,7 @@
 //! Holds copies of a few series until they are evaluated together. Each batch reuses the columns of the previous one,
 //! because allocating them takes longer than filling them.
 
-use saturn_model::SeriesColumns;
+use saturn_model::{Labels, SeriesColumns};
 
 /// A batch with this many samples is full. It then still fits into the processor's cache.
 const SAMPLES_MAX: usize = 16 << 10;
@@ -45,6 +45,11 @@ impl SeriesBatch {
         self.samples += samples;
     }
 
+    /// Replaces the labels of the last series.
+    pub(super) fn relabel_last(&mut self, labels: &Labels) {
+        self.slots[self.len - 1].labels.clone_from(labels);
+    }
+
     pub(super) fn clear(&mut self) {
         self.slots.retain(has_only_raw_floats);
         self.len = 0;
@@ -65,8 +70,6 @@ fn has_only_raw_floats(series: &SeriesColumns) -> bool {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-
-    use saturn_model::Labels;
 
     use super::*;
 

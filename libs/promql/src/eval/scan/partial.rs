@@ -308,6 +308,12 @@ impl Partial {
         Ok(true)
     }
 
+    /// Removes the rows that have been collected.
+    pub(super) fn take_rows(&mut self) -> Vec<Series> {
+        let Collected::Rows(rows) = &mut self.collected else { return Vec::new() };
+        std::mem::replace(rows, rows.empty_like()).into_series()
+    }
+
     /// Whether series from different batches would have been merged.
     pub(super) fn has_merged_series(&mut self) -> bool {
         self.notes.claims.get_mut().has_repeats()

@@ -7,6 +7,7 @@ use saturn_model::{Resolutions, SeriesColumns};
 use serde::{Deserialize, Serialize};
 
 use super::Scan;
+use super::numbered::{NumberedResult, NumberedValues};
 use super::partial::{Context, Output, Partial};
 use crate::error::EvalError;
 use crate::eval::base::layout::LayoutCache;
@@ -20,6 +21,8 @@ pub struct ScanResult {
     /// One for each pipeline.
     pub(super) partials: Vec<Partial>,
     pub(in crate::eval) found: Found,
+    /// The rows of a standing plan end up here instead.
+    pub(super) numbered: NumberedValues,
 }
 
 /// The size and properties of the series that a scan has read.
@@ -72,7 +75,12 @@ impl ScanResult {
     /// The result for no series.
     pub fn new(scan: &Arc<Scan>) -> Self {
         let partials = scan.pipelines.iter().map(|pipeline| Partial::new(scan, pipeline)).collect();
-        Self { scan: Arc::clone(scan), partials, found: Found::default() }
+        Self {
+            scan: Arc::clone(scan),
+            partials,
+            found: Found::default(),
+            numbered: NumberedValues::new(&scan.budget),
+        }
     }
 
     /// The number of series that were read.
@@ -87,7 +95,7 @@ impl ScanResult {
 
     /// The size of the result in memory.
     pub fn bytes(&self) -> usize {
-        self.partials.iter().map(|partial| partial.footprint().bytes).sum()
+        self.partials.iter().map(|partial| partial.footprint().bytes).sum::<usize>() + self.numbered.bytes()
     }
 
     /// Adds the result of the same scan for other series.
@@ -103,6 +111,7 @@ impl ScanResult {
         }
 
         self.found.add(other.found);
+        self.numbered.merge(other.numbered)?;
         let pairs = self.partials.iter_mut().zip(other.partials);
         self.scan.each_pipeline(pairs, &RefCell::default(), cancelled, |context, (own, other)| {
             own.merge(context, other)
@@ -119,6 +128,9 @@ impl ScanResult {
         self.scan.each_pipeline(&mut self.partials, layouts, cancelled, |context, partial| {
             partial.add_batch(context, series)
         })?;
+        if self.scan.numbers.is_some() {
+            self.numbered.end_batch(self.partials[0].take_rows())?;
+        }
         Ok(())
     }
 
@@ -127,6 +139,21 @@ impl ScanResult {
         let mut pipelines = self.scan.pipelines.iter().zip(&mut self.partials);
         self.found.has_unexpected_labels
             || pipelines.any(|(pipeline, partial)| pipeline.spans_steps && partial.has_merged_series())
+    }
+
+    /// Returns the result of a standing plan's scan, once it covers all series.
+    pub(in crate::eval) fn into_numbered(
+        mut self,
+        cancelled: IsCancelled<'_>,
+    ) -> Result<NumberedResult, EvalError> {
+        if !self.found.resolutions.is_empty() {
+            return Err(EvalError::Execution("a standing plan cannot evaluate downsampled data".into()));
+        }
+        let known = std::mem::take(&mut self.numbered.known);
+        let new = std::mem::take(&mut self.numbered.new);
+        let series = self.found.series;
+        let counts = self.finish(cancelled)?.swap_remove(0).computed.counts;
+        Ok(NumberedResult { known, new, series, counts })
     }
 
     /// Returns the output of each pipeline, once the result covers all series.

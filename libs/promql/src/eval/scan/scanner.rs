@@ -3,9 +3,10 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use saturn_model::{Footprint, Labels, METRIC_NAME, MemoryReservation, SeriesColumns};
+use saturn_model::{Fingerprint, Footprint, Labels, METRIC_NAME, MemoryReservation, SeriesColumns};
 
 use super::batch::SeriesBatch;
+use super::numbered::POSITIONS;
 use super::{Scan, ScanResult};
 use crate::error::EvalError;
 use crate::eval::base::layout::LayoutCache;
@@ -14,7 +15,7 @@ use crate::eval::base::params::IsCancelled;
 use crate::eval::plan::pipeline::Sink;
 
 /// Limits of a batch, which keep it in the processor's cache.
-const BATCH_SERIES_MAX: usize = 256;
+const BATCH_SERIES_MAX: usize = POSITIONS;
 const BATCH_STEPS_MAX: usize = 256 << 10;
 /// A series with this many samples is a batch of its own, which saves copying it.
 const ALONE_SAMPLES_MIN: usize = 1 << 10;
@@ -42,6 +43,8 @@ pub struct Scanner {
     taken: Vec<Footprint>,
     /// The most samples that one series can add to a result.
     series_samples_max: usize,
+    /// That of the next series.
+    fingerprint: Option<Fingerprint>,
 }
 
 impl Scanner {
@@ -57,7 +60,13 @@ impl Scanner {
             buffers: scan.budget.memory().empty_reservation(),
             taken: vec![Footprint::default(); scan.pipelines.len()],
             series_samples_max: scan.steps_max(),
+            fingerprint: None,
         }
+    }
+
+    /// Names the series that is added next. Only the scans of standing plans need this.
+    pub fn identify(&mut self, series: Fingerprint) {
+        self.fingerprint = Some(series);
     }
 
     /// Adds a series with its samples in the requested range, including stale markers. It may have other samples too.
@@ -70,11 +79,11 @@ impl Scanner {
         if self.add_without_evaluating(series) || !self.observe(series, samples) {
             return Ok(());
         }
-        if samples >= ALONE_SAMPLES_MIN {
+        if samples >= ALONE_SAMPLES_MIN && self.result.scan.numbers.is_none() {
             return self.evaluate(std::slice::from_ref(series), samples, cancelled);
         }
 
-        self.batch.push(series, samples);
+        self.push(series, samples);
         self.flush(cancelled)
     }
 
@@ -84,9 +93,17 @@ impl Scanner {
         let has_room =
             samples < ALONE_SAMPLES_MIN && !self.batch.is_filled_by(samples, self.batch_series_max);
         if has_room && self.observe(series, samples) {
-            self.batch.push(series, samples);
+            self.push(series, samples);
         }
         has_room
+    }
+
+    fn push(&mut self, series: &SeriesColumns, samples: usize) {
+        self.batch.push(series, samples);
+        if let Some(numbers) = &self.result.scan.numbers {
+            let fingerprint = self.fingerprint.take().expect("the series is identified");
+            self.batch.relabel_last(self.result.numbered.push(numbers, fingerprint, &series.labels));
+        }
     }
 
     /// Records a series. Returns false if the query will be planned again, so that evaluating it is useless.

@@ -37,12 +37,12 @@ struct EncodedResult {
 
 impl Scan {
     /// Encodes the part of the scan that runs where the series are stored. Returns `None` if there is none, because
-    /// the query returns the samples themselves.
+    /// the query returns the samples themselves, or has a standing plan.
     pub fn encode(&self) -> Option<Vec<u8>> {
         let mut pipelines = self.pipelines.clone();
         let mut scalars = Vec::new();
         for pipeline in &mut pipelines {
-            if pipeline.sink == Sink::Samples {
+            if pipeline.sink == Sink::Samples || self.numbers.is_some() {
                 return None;
             }
             if pipeline.joined.take().is_some() {
@@ -80,7 +80,14 @@ impl Scan {
                 .then(|| (NodeKey::of(tree.expr(id)), Held::Scalar(values)))
         });
         let held = held.collect::<Option<_>>()?;
-        Some(Arc::new(Self { budget: Budget::new(&params, memory), tree, params, pipelines, held }))
+        Some(Arc::new(Self {
+            budget: Budget::new(&params, memory),
+            tree,
+            params,
+            pipelines,
+            held,
+            numbers: None,
+        }))
     }
 }
 
