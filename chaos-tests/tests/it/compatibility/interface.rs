@@ -88,7 +88,9 @@ fn own_parameters(route: &str) -> &'static str {
 }
 
 async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
-    let (mut fields, end) = (BTreeSet::new(), now_ms() / 1000);
+    let mut fields = BTreeSet::new();
+    // The audit log must show the change that the test has made in this second.
+    let end = now_ms() / 1000 + 1;
     let routes = interface::read("routes");
     for route in routes
         .iter()
