@@ -47,6 +47,7 @@ pub use operator::expiring::Expiry;
 pub use operator::health::ClusterHealth;
 pub use operator::missing::AcceptedLoss;
 pub use operator::tenants::TenantUsage;
+pub use peers::arrivals::{Arrivals, Arrived};
 pub use peers::clients::NodePeers;
 pub use peers::coordinator::Coordinator;
 pub use peers::listener::accept;

@@ -2,6 +2,7 @@
 //! writes.
 
 pub(crate) mod appends;
+pub(crate) mod arrivals;
 pub(crate) mod clients;
 pub(crate) mod comparison;
 pub(crate) mod coordinator;

@@ -27,6 +27,7 @@ use saturn_storage::{
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 
 use crate::membership::losses::LocalLosses;
+use crate::peers::arrivals::Arrivals;
 use crate::runtime::shared_reads::{Threads, WorkQueue, read_shared};
 use crate::runtime::tasks;
 
@@ -62,6 +63,8 @@ pub struct Replica {
     pub(crate) engine: Engine,
     pub(crate) placement: Arc<PlacementHandle>,
     pub(crate) losses: Arc<LocalLosses>,
+    /// The series that have just received samples.
+    pub arrivals: Arc<Arrivals>,
     /// Locked from an append's check of epochs until its samples are stored.
     append_locks: AppendLocks,
 }
@@ -102,7 +105,7 @@ impl Replica {
         append_locks: AppendLocks,
         losses: Arc<LocalLosses>,
     ) -> Self {
-        Self { id, engine, placement, losses, append_locks }
+        Self { id, engine, placement, losses, arrivals: Arc::default(), append_locks }
     }
 
     /// Waits for all appends to the shard that were admitted under an older record. Blocks.
@@ -276,6 +279,7 @@ impl Replica {
         }
         let stored: Vec<BatchReply> = match self.engine.append(admitted.clone()).await {
             Ok(outcomes) => {
+                self.arrivals.record(&admitted);
                 admitted.iter().zip(outcomes).map(|(batch, outcome)| self.reply(batch, outcome)).collect()
             }
             Err(error) => vec![BatchReply::Failed(error.to_string()); admitted.len()],

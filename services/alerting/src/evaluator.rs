@@ -1,7 +1,7 @@
 //! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
 //!
-//! `scheduler` decides when, and `early` fires alerts ahead of the wait for late samples. `recovery` bridges the time
-//! after an outage. `handover` continues rules that come from other groups, and `failover` those of another region.
+//! `scheduler` and `pace` decide when, and `early` fires alerts ahead of the wait for late samples. `recovery` bridges the
+//! time after an outage. `handover` continues rules that come from other groups, and `failover` those of another region.
 //! `derived` and `reunion` correct earlier results, and `slo_history` backfills an SLO.
 
 pub(crate) mod backfill;
@@ -13,6 +13,7 @@ pub(crate) mod derived;
 mod early;
 mod failover;
 mod handover;
+mod pace;
 pub(crate) mod quarantine;
 mod recompute;
 mod recovery;
@@ -121,6 +122,7 @@ struct Status {
     withdrawn: Vec<OutgoingAlert>,
     provisional: Option<recovery::Provisional>,
     history: Option<HistoryProgress>,
+    last_early: Option<pace::LastEarly>,
 }
 
 /// Rules wait at least this long for samples, so more recent writes are later than the evaluation time.
@@ -248,7 +250,7 @@ impl Evaluator {
         if self.is_standby() {
             return 0;
         }
-        (now.0 - self.group.ticks.next_after(self.evaluated_until()).0).max(0)
+        (now.0 - self.pace(true).next_after(self.evaluated_until()).0).max(0)
     }
 
     pub(crate) fn report(&self) -> GroupReport {

@@ -136,6 +136,64 @@ async fn an_early_alert_is_in_the_history_and_ends_if_it_gets_a_for() -> Result<
     cluster.finish().await
 }
 
+/// Waits until the rules have been evaluated, and then run no query for several ticks.
+async fn until_quiet(endpoint: &Endpoint) -> Result<()> {
+    let queries = async || endpoint.own_metric("saturn_query_frontend_query_duration_seconds_count").await;
+    eventually("five seconds pass without a query", LIMIT, async || {
+        endpoint.get("/api/v1/rules", &[]).await?.check(200, r#""health":"ok""#)?;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let before = queries().await?;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        Ok((queries().await? == before).then_some(()))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn samples_of_known_and_new_series_trigger_rules_that_run_no_queries() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let endpoint = cluster.endpoint(0, "team");
+    let webhook = WebhookReceiver::start().await?;
+    configure(&endpoint, &webhook.config()).await?;
+    let sample =
+        |name: &str, time_ms: i64, value: f64| Series::new(&[("__name__", name)], &[(time_ms, value)]);
+    endpoint.write(&[sample("known", now_ms() - 25_000, 0.0)]).await?.check(204, "")?;
+    let rules = "[{alert: Known, expr: known > 5}, {alert: New, expr: new > 5}]";
+    set_rules(&endpoint, "ns", &format!("{{name: g, alert_interval: 1s, rules: {rules}}}")).await?;
+    until_quiet(&endpoint).await?;
+
+    endpoint.write(&["known", "new"].map(|name| sample(name, now_ms(), 9.0))).await?.check(204, "")?;
+    eventually("both alerts fire", LIMIT, async || Ok((webhook.transitions().len() == 2).then_some(())))
+        .await?;
+    ensure!(
+        endpoint.query("ALERTS", now_ms()).await?.is_empty(),
+        "a regular evaluation has fired the alerts"
+    );
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_rule_that_runs_in_batches_is_pending_at_each_tick_of_its_for() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let endpoint = cluster.endpoint(0, "team");
+    set_rules(
+        &endpoint,
+        "ns",
+        "{name: g, alert_interval: 1s, rules: [{alert: A, expr: load > 5, for: 15s}]}",
+    )
+    .await?;
+    until_quiet(&endpoint).await?;
+
+    endpoint
+        .write(&[Series::new(&[("__name__", "load")], &[(now_ms() + 5000, 9.0)])])
+        .await?
+        .check(204, "")?;
+    until_gaps(&endpoint, "ALERTS{alertstate='firing'}", 1000).await?;
+    let pending = endpoint.query("count_over_time(ALERTS{alertstate='pending'}[5m])", now_ms()).await?;
+    ensure!(pending.single()? == "15");
+    cluster.finish().await
+}
+
 #[tokio::test]
 async fn invalid_alert_intervals_are_rejected() -> Result<()> {
     let cluster = Cluster::start(1).await?;

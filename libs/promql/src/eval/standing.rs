@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use foldhash::HashMap;
-use saturn_model::{MemoryPool, MemoryReservation, TimestampMs};
+use saturn_model::{Fingerprint, Labels, MemoryPool, MemoryReservation, TimestampMs};
 
 use crate::annotations::Annotations;
 use crate::error::EvalError;
@@ -71,6 +71,17 @@ impl StandingPlans {
     /// Frees all plans.
     pub fn clear(&self) {
         lock(&self.kept).take();
+    }
+
+    /// Whether a query may read a known series that `is_wanted`, or one of the `new` ones. Without a plan, it may.
+    pub fn may_read(&self, query: &str, is_wanted: &dyn Fn(Fingerprint) -> bool, new: &[&Labels]) -> bool {
+        let kept = lock(&self.kept);
+        let Some((graph, plan)) =
+            kept.as_ref().and_then(|kept| Some((&kept.graph, kept.graph.plans.get(query)?)))
+        else {
+            return true;
+        };
+        plan.nodes.iter().any(|index| graph.nodes[*index].may_read(is_wanted, new))
     }
 
     /// Records that the plan of a query has failed, so that its next executions are ordinary ones.

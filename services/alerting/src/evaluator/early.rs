@@ -35,9 +35,11 @@ impl Evaluator {
         let regular = self.state();
         let input = self.early.input(&regular, at);
 
+        let due = self.triggered_rules();
         let attempt = context.crashes.begin(self.crash_id());
         let mut evaluation = GroupEvaluation::new(&self.group.rules, &input, at, 0, context.server())
-            .with_memory(&self.memory);
+            .with_memory(&self.memory)
+            .only(due.as_deref());
         let query = |rule| Ok(self.early.query(rule).expect("other rules are skipped").to_owned());
         self.run_without_output(&mut evaluation, limits.work(), query, |_| None).await;
         if work::is_cancelled() {
@@ -45,7 +47,9 @@ impl Evaluator {
         }
         attempt.succeed();
 
-        let fired = regular.new_early_alerts(evaluation.finish().0);
+        let (result, _) = evaluation.finish();
+        self.record_early(at, &result, due.as_deref());
+        let fired = regular.new_early_alerts(result);
         if fired.is_empty() {
             return Ok(false);
         }

@@ -117,9 +117,9 @@ impl Scheduler {
         self.follow_promotion().await?;
         // A group with a query offset need not wait for the newest samples.
         let wait_ms = (evaluator.wait_ms() - evaluator.group.rules.offset_ms().unwrap_or(0)).max(0);
-        let latest = schedule.at_or_before(TimestampMs(context.now().0 - wait_ms));
+        let complete_until = TimestampMs(context.now().0 - wait_ms);
         // The previous leader may have failed after it committed an evaluation and before it sent the alerts.
-        self.send_alerts(latest, true).await?;
+        self.send_alerts(schedule.at_or_before(complete_until), true).await?;
 
         let (cursor, recovery) = (evaluator.cursor(), self.recovery());
         let wait_end = recovery.and_then(|recovery| recovery.wait_end).filter(|end| cursor < *end);
@@ -128,17 +128,21 @@ impl Scheduler {
             // The cluster's outage explains these failures.
             (self.incomplete_since, self.unwritten_since) = (None, None);
         }
-        let runs_early = evaluator.runs_early(wait_ms) && !is_waiting && wait_end.is_none();
+        let is_recovering = is_waiting || wait_end.is_some();
+        let runs_early = evaluator.runs_early(wait_ms) && !is_recovering;
         if runs_early {
             self.evaluate_early().await?;
         }
+        let is_troubled = is_recovering || self.incomplete_since.or(self.unwritten_since).is_some();
+        let pace = || if is_troubled { schedule } else { evaluator.pace(runs_early) };
+        let latest = pace().at_or_before(complete_until);
         let until = match wait_end {
             _ if is_waiting || cursor >= latest => cursor,
             Some(end) => evaluator.input_complete_until(end).await.map_or(latest, |until| until.min(latest)),
             None => latest,
         };
         let outcome = self.evaluate_until(until, latest).await;
-        let recovery = self.failing_writes().or(recovery.filter(|_| is_waiting || wait_end.is_some()));
+        let recovery = self.failing_writes().or(recovery.filter(|_| is_recovering));
         match recovery.filter(|_| evaluator.cursor() < latest) {
             Some(recovery) if evaluator.evaluated_until() < latest => {
                 let this = Arc::clone(&evaluator);
@@ -154,7 +158,7 @@ impl Scheduler {
         if evaluator.cursor() == cursor && cursor < latest {
             return Ok(WAIT_PAUSE);
         }
-        let regular_ms = schedule.next_after(evaluator.cursor()).0 + wait_ms;
+        let regular_ms = pace().next_after(evaluator.cursor()).0 + wait_ms;
         let next_ms =
             if runs_early { regular_ms.min(schedule.next_after(self.early_until).0) } else { regular_ms };
         let next = Duration::from_millis((next_ms - context.now().0).try_into().unwrap_or(0));
@@ -244,7 +248,7 @@ impl Scheduler {
             evaluator.group.progress.lock().cursor = at;
             self.write_outage = self.failing_writes().map(|failing| failing.outage).or(self.write_outage);
             (self.incomplete_since, self.unwritten_since) = (None, None);
-            if at < latest {
+            if latest.0 - at.0 >= evaluator.group.schedule.interval_ms {
                 context.metrics.record_catch_up(evaluator.tenant());
             }
             // An unreachable external Alertmanager would delay each evaluation by its timeout.

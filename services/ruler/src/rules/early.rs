@@ -4,6 +4,8 @@
 //! could show that its condition has ended in time. An early evaluation never resolves an alert, and writes no series.
 
 use saturn_model::TimestampMs;
+use saturn_promql::ast::{Expr, ExprKind, TimeModifiers};
+use saturn_promql::parse;
 
 use super::alert::RuleAlert;
 use super::entries::{GroupStateEntry, provisional_entry};
@@ -16,6 +18,7 @@ use super::state::{GroupState, RuleHealth, RuleState};
 pub struct EarlyAlerts {
     /// `None` for the rules that never run early.
     queries: Vec<Option<String>>,
+    is_triggered: Vec<bool>,
 }
 
 impl EarlyAlerts {
@@ -27,7 +30,19 @@ impl EarlyAlerts {
             }
             _ => None,
         };
-        Self { queries: group.rules.iter().map(query).collect() }
+        let queries = Vec::from_iter(group.rules.iter().map(query));
+
+        let is_triggered = |(rule, early): (&Rule, &Option<String>)| {
+            early.as_ref() == Some(&rule.query)
+                && group.offset_ms().unwrap_or(0) == 0
+                && parse(&rule.query).is_ok_and(|expr| reads_only_current_samples(&expr))
+        };
+        Self { is_triggered: group.rules.iter().zip(&queries).map(is_triggered).collect(), queries }
+    }
+
+    /// Whether a rule's whole query runs early, and its result changes only when a sample arrives or leaves the lookback.
+    pub fn is_triggered(&self, rule: usize) -> bool {
+        self.is_triggered[rule]
     }
 
     /// Whether no rule ever runs early.
@@ -54,6 +69,19 @@ impl EarlyAlerts {
             ..GroupState::default()
         }
     }
+}
+
+fn reads_only_current_samples(expr: &Expr) -> bool {
+    let is_current = match &expr.kind {
+        ExprKind::MatrixSelector(_) | ExprKind::Subquery(_) => false,
+        ExprKind::VectorSelector(selector) => {
+            selector.time == TimeModifiers::default() && selector.extension.is_none()
+        }
+        // Such as `hour()`.
+        ExprKind::Call(call) => !call.args.is_empty(),
+        _ => true,
+    };
+    is_current && expr.children().into_iter().all(reads_only_current_samples)
 }
 
 impl GroupState {

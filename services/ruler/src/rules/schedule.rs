@@ -76,6 +76,15 @@ impl Schedule {
         Self { interval_ms, phase_ms: self.phase_ms % interval_ms }
     }
 
+    /// The schedule that has these times, and as few of the `ticks` in between as keep them `interval_ms_max` apart at most.
+    #[must_use]
+    pub fn in_batches_of(self, ticks: Self, interval_ms_max: i64) -> Self {
+        let mut intervals =
+            (1..=interval_ms_max / ticks.interval_ms).rev().map(|count| count * ticks.interval_ms);
+        let interval_ms = intervals.find(|batch_ms| self.interval_ms % batch_ms == 0);
+        interval_ms.map_or(ticks, |interval_ms| Self { interval_ms, phase_ms: self.phase_ms % interval_ms })
+    }
+
     /// Whether `time` is an evaluation time.
     pub fn includes(&self, time: TimestampMs) -> bool {
         self.at_or_before(time) == time
@@ -129,6 +138,22 @@ mod tests {
             let divided = schedule.divided(wanted_ms);
             assert_eq!(divided.interval_ms, interval_ms, "{wanted_ms}");
             assert!(divided.includes(TimestampMs(22_250)));
+        }
+    }
+
+    #[test]
+    fn batches_end_at_ticks_and_at_each_interval() {
+        for (interval_ms, tick_ms, batch_ms) in [
+            (15_000, 1000, 15_000),
+            (40_000, 1000, 10_000),
+            (17_000, 1000, 1000),
+            (60_000, 20_000, 20_000),
+            (5000, 0, 5000),
+        ] {
+            let schedule = Schedule { interval_ms, phase_ms: 4_321 };
+            let batches = schedule.in_batches_of(schedule.divided(tick_ms), 15_000);
+            assert_eq!(batches.interval_ms, batch_ms);
+            assert!(batches.includes(TimestampMs(4_321)));
         }
     }
 

@@ -84,6 +84,21 @@ fn only_conditions_that_late_samples_cannot_cause_run_early() {
 }
 
 #[test]
+fn only_conditions_on_the_newest_samples_are_triggered_by_them() {
+    let is_triggered = |expr| EarlyAlerts::new(&group(expr, "for: 0s")).is_triggered(0);
+    assert!(is_triggered("up == 0") && is_triggered("sum by (job) (abs(x) / y) > 1 or z > 1"));
+    for expr in [
+        "rate(x[5m]) > 1",
+        "x offset 1m > 1",
+        "x > 1 and on () hour() > 8",
+        "up == 0 or absent(up)",
+        "own > 1",
+    ] {
+        assert!(!is_triggered(expr), "{expr}");
+    }
+}
+
+#[test]
 fn an_alert_that_has_fired_early_is_not_new_when_it_is_confirmed() {
     let mut server = Server::new("for: 0s");
     server.evaluate(0, &[0.0]);

@@ -34,7 +34,7 @@ pub(super) struct Graph {
     pub(super) nodes: Vec<Node>,
     /// By their operations and inputs.
     indexes: HashMap<String, usize>,
-    plans: HashMap<String, Arc<QueryPlan>>,
+    pub(super) plans: HashMap<String, Arc<QueryPlan>>,
     /// Whether so many series have ended that the graph should be built again. Numbers are never reused.
     pub(super) is_outdated: bool,
 }

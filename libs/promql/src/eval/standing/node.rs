@@ -5,7 +5,7 @@ use std::sync::Arc;
 use foldhash::HashMap;
 use foldhash::fast::RandomState;
 use indexmap::IndexSet;
-use saturn_model::{Labels, Matcher, TimestampMs};
+use saturn_model::{Fingerprint, Labels, Matcher, TimestampMs};
 
 use crate::ast::{AggregateOp, Binary, Call, Expr, Grouping, VectorMatching};
 use crate::error::EvalError;
@@ -157,6 +157,16 @@ impl Node {
 
     pub(super) fn is_read(&self) -> bool {
         matches!(self.operation, Operation::Read(_))
+    }
+
+    /// See [`StandingPlans::may_read`](super::StandingPlans::may_read).
+    pub(super) fn may_read(&self, is_wanted: &dyn Fn(Fingerprint) -> bool, new: &[&Labels]) -> bool {
+        let Operation::Read(read) = &self.operation else { return false };
+        let matchers = Vec::from_iter(read.expr.selectors().into_iter().flatten());
+        let is_selected = |labels: &&Labels| {
+            matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
+        };
+        read.numbers.keys().copied().any(is_wanted) || new.iter().any(is_selected)
     }
 
     /// The scan that gives the values of a read.

@@ -167,6 +167,20 @@ fn equal_subexpressions_are_read_once_in_a_round_and_labels_once_at_all() {
 }
 
 #[test]
+fn a_plan_knows_which_series_it_may_read() {
+    let mut source = Source::new(churn(2), &MemoryPool::unlimited());
+    let query = "a{pod=~'0|9'} > 5";
+    let labels = |pod| Labels::from_pairs([("__name__", "a"), ("pod", pod)]).expect("valid");
+    let series = |pod| Fingerprint::of(&TenantId::new("t").expect("valid"), labels(pod).as_encoded());
+    let plans = Arc::clone(&source.plans);
+    let may_read = |known, new| plans.may_read(query, &|other| other == series(known), &[&labels(new)]);
+    assert!(may_read("1", "8"));
+
+    source.run(query, 0).expect("succeeds");
+    assert_eq!([may_read("1", "8"), may_read("0", "8"), may_read("1", "9")], [false, true, true]);
+}
+
+#[test]
 fn ended_series_are_forgotten_and_memory_is_limited() {
     let memory = MemoryPool::unlimited();
     let mut source = Source::new(churn(100), &memory);
