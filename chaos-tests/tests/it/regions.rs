@@ -63,12 +63,17 @@ async fn start_pair(options: impl Fn() -> ClusterOptions) -> Result<(Cluster, Cl
     write(&eu.endpoint(0, TENANT), &[Series::new(&[("__name__", "load")], &[(now_ms(), 100.0)])]).await?;
 
     eu.saturnctl(0, &["region", "replicate", TENANT, "--to", "us"])?;
-    eventually("the first copy is complete", LIMIT, async || {
-        let plan = us.saturnctl(0, &["region", "failover", TENANT, "--dry-run"])?;
+    until_no_risk(&us).await?;
+    Ok((eu, us))
+}
+
+/// Waits until a standby has its first copy, and the last round of the replication has succeeded.
+async fn until_no_risk(standby: &Cluster) -> Result<()> {
+    eventually("a failover has no risk", LIMIT, async || {
+        let plan = standby.saturnctl(0, &["region", "failover", TENANT, "--dry-run"])?;
         Ok((!plan.contains("Risk")).then_some(()))
     })
-    .await?;
-    Ok((eu, us))
+    .await
 }
 
 /// Writes samples, and retries as a client would.

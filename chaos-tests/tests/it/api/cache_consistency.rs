@@ -1,6 +1,7 @@
 //! Tests with random queries that cached results are bitwise equal to freshly computed ones, while samples
 //! arrive late, series are deleted and nodes die.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -288,32 +289,32 @@ async fn samples_with_equal_digests_are_read_from_one_replica() -> Result<()> {
     let (mut cluster, times) = three_nodes().await?;
     cluster.tolerate(LogTolerance::Warnings);
     let unread = async |cluster: &Cluster| count(cluster, "saturn_replication_unread_shards_total").await;
+    // A replica that compares too slowly is read in full, so only some query must save that. All must give one result.
     let sum = async |cluster: &Cluster| -> Result<String> {
-        let (_, computed) = query_with_and_without_cache(
-            &cluster.endpoint(0, "demo"),
-            "sum(count_over_time(level[10m]))",
-            times,
-        )
+        let mut results = BTreeSet::new();
+        let known = unread(cluster).await?;
+        eventually("checksums save another node from reading samples", Duration::from_secs(60), async || {
+            let query = "sum(count_over_time(level[10m]))";
+            let response = query_range(&cluster.endpoint(0, "demo"), query, times, NO_CACHE).await?;
+            results.insert((response.status, response.text));
+            Ok((unread(cluster).await? > known).then_some(()))
+        })
         .await?;
-        ensure!(computed.status == 200, "{computed:?}");
-        Ok(computed.text)
+        ensure!(results.len() == 1, "{results:?}");
+        let (status, text) = results.pop_first().context("no query has run")?;
+        ensure!(status == 200, "{text}");
+        Ok(text)
     };
     let before = sum(&cluster).await?;
-    ensure!(unread(&cluster).await? > 0.0, "another node has read what it knows by sums of what came");
     for index in 0..3 {
         cluster.kill9(index)?;
         cluster.restart(index).await?;
     }
-    ensure!(
-        sum(&cluster).await? == before && unread(&cluster).await? > 0.0,
-        "another node has read the samples again"
-    );
+    ensure!(sum(&cluster).await? == before, "the result has changed with the restarts");
     // A late sample may not have reached the third replica yet, but any quorum of two nodes has it.
     let late = [("__name__", "level"), ("host", "late")];
     write(&cluster.endpoint(1, "demo"), &[Series::new(&late, &[(times.0 + 1, 1.0)])]).await?;
-    let known = unread(&cluster).await?;
     ensure!(sum(&cluster).await? != before, "the late sample is missing");
-    ensure!(unread(&cluster).await? > known, "the other shards have not changed");
     cluster.finish().await
 }
 

@@ -7,7 +7,7 @@ use saturn_chaos_tests::fixture::services::write_delta;
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, eventually, now_ms};
 
-use super::{LIMIT, TENANT, options, start_pair, write};
+use super::{LIMIT, TENANT, options, start_pair, until_no_risk, write};
 use crate::alerting::set_rules;
 
 const HANDOVER: Duration = Duration::from_secs(30);
@@ -60,6 +60,8 @@ async fn the_new_primary_has_every_sample_when_it_takes_over() -> Result<()> {
     us.saturnctl(0, &["region", "failover", TENANT, "--yes"])?;
     ensure!(count(&us).await? == "100");
 
+    // The first round fails if it comes before the old primary has learned the outcome.
+    until_no_risk(&eu).await?;
     write(&us.endpoint(0, TENANT), &late("b")).await?;
     eu.saturnctl(0, &["region", "failback", TENANT, "--yes"])?;
     ensure!(count(&eu).await? == "200");
@@ -135,6 +137,7 @@ async fn each_delta_counts_once_through_changes_of_the_primary() -> Result<()> {
     send(&eu, 0..10).await?;
     us.saturnctl(0, &["region", "failover", TENANT, "--yes"])?;
     send(&us, 10..13).await?;
+    until_no_risk(&eu).await?;
     eu.saturnctl(0, &["region", "failback", TENANT, "--yes"])?;
     send(&eu, 13..15).await?;
     ensure!(value(&eu, "last_over_time(visits_total[1h])").await? == "15");
@@ -191,6 +194,7 @@ async fn each_scrape_of_an_ha_pair_is_stored_once_through_changes_of_the_primary
     send(&us, "b", 0..20).await?;
     check_count(&us, "20").await?;
 
+    until_no_risk(&eu).await?;
     eu.saturnctl(0, &["region", "failback", TENANT, "--yes"])?;
     send(&eu, "a", 10..30).await?;
     check_count(&eu, "30").await?;
