@@ -41,6 +41,8 @@ const VERSION_WITHOUT_UI: &str = concat!(env!("CARGO_PKG_VERSION"), " (built wit
 const SPAN_EXPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Niceness of the worker threads. When the CPU is saturated, they get a third of the time of other threads.
 const WORKER_NICENESS: i32 = 5;
+/// Niceness of the threads that read for queries while these saturate the CPU.
+const READER_NICENESS: i32 = 12;
 
 fn main() -> ExitCode {
     let command =
@@ -74,6 +76,12 @@ fn main() -> ExitCode {
         .on_thread_start(|| _ = rustix::process::setpriority_process(None, WORKER_NICENESS))
         .build()
         .expect("the system gives threads to a new process");
+    let readers = tokio::runtime::Builder::new_current_thread()
+        .thread_name("saturn-read")
+        .on_thread_start(|| _ = rustix::process::setpriority_process(None, READER_NICENESS))
+        .build()
+        .expect("it needs no resources yet");
+    saturn_cluster::shared_reads::set_low_priority_runtime(readers.handle());
     let main = runtime();
     let outcome = main.block_on(async {
         let stop = StopSignals::install();
@@ -88,7 +96,7 @@ fn main() -> ExitCode {
         outcome
     });
 
-    saturn_cluster::tasks::shut_down(vec![main]);
+    saturn_cluster::tasks::shut_down(vec![main, readers]);
     let exit_code = report(outcome);
 
     // These may wait for a failed disk, which must not hide the error.

@@ -2,24 +2,37 @@
 //! that remains, so the cost of a small read does not depend on the number of cores.
 
 use std::cell::Cell;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use saturn_model::work::{CancelOnDrop, CancelToken};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 
+use crate::runtime::tasks::cores;
 use crate::runtime::time_slices::{CRITICAL, ORDINARY, SharedSchedule, TimeSlice};
 
 /// With less work for a thread, waking it costs more than it saves.
 const TIME_PER_THREAD: Duration = Duration::from_micros(300);
+
+static LOW_PRIORITY_RUNTIME: OnceLock<Handle> = OnceLock::new();
+/// Each thread of a [`Threads::Yielding`] read holds a clone.
+static YIELDING_THREADS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+
+/// Names the runtime whose blocking threads have a low priority, for [`Threads::Yielding`]. Only the first call counts.
+pub fn set_low_priority_runtime(runtime: &Handle) {
+    LOW_PRIORITY_RUNTIME.get_or_init(|| runtime.clone());
+}
 
 /// The number of threads of a read.
 #[derive(Clone, Copy, Debug)]
 pub enum Threads {
     /// As many as pay off, up to this number.
     UpTo(usize),
+    /// Like [`Threads::UpTo`], but those that start while such reads occupy all cores have a low priority.
+    Yielding(usize),
     /// Like [`Threads::UpTo`], but they take turns only with those of other critical reads.
     Critical(usize),
     /// This many from the start, because they mostly wait.
@@ -93,7 +106,7 @@ pub async fn read_shared<T: Send + 'static, R: Send + 'static, E: Send + 'static
     read: impl Fn(&WorkQueue<T>) -> Result<R, E> + Send + Sync + 'static,
 ) -> Result<Result<Vec<R>, E>, JoinError> {
     let (at_once, threads_max, schedule) = match threads {
-        Threads::UpTo(most) => (1, most, Some(&ORDINARY)),
+        Threads::UpTo(most) | Threads::Yielding(most) => (1, most, Some(&ORDINARY)),
         Threads::Critical(most) => (1, most, Some(&CRITICAL)),
         Threads::Exactly(count) => (count.min(items.len()), 0, None),
     };
@@ -104,6 +117,7 @@ pub async fn read_shared<T: Send + 'static, R: Send + 'static, E: Send + 'static
         items: Arc::new(Mutex::new(items.into_iter())),
         read: Box::new(read),
         schedule,
+        yields: matches!(threads, Threads::Yielding(_)),
         token: cancel.token(),
         outcomes: sender,
         started: Arc::clone(&started),
@@ -135,6 +149,7 @@ struct SharedRead<T, R, E> {
     items: Arc<Mutex<std::vec::IntoIter<T>>>,
     read: Box<ReadFn<T, R, E>>,
     schedule: Option<&'static SharedSchedule>,
+    yields: bool,
     token: CancelToken,
     outcomes: mpsc::UnboundedSender<Result<R, E>>,
     started: Arc<Mutex<Vec<JoinHandle<()>>>>,
@@ -145,7 +160,15 @@ impl<T: Send + 'static, R: Send + 'static, E: Send + 'static> SharedRead<T, R, E
     /// that it woke could be queued behind it on the same core for the whole read.
     fn start_thread(self: &Arc<Self>, threads_max: usize) {
         let shared = Arc::clone(self);
-        let thread = tokio::task::spawn_blocking(move || shared.run(threads_max));
+        let runtime = Handle::current();
+        let running = self.yields.then(|| Arc::clone(&YIELDING_THREADS));
+        // The static and this thread hold two of the clones.
+        let is_saturated = running.as_ref().is_some_and(|running| Arc::strong_count(running) - 2 >= cores());
+        let pool = LOW_PRIORITY_RUNTIME.get().filter(|_| is_saturated).unwrap_or(&runtime).clone();
+        let thread = pool.spawn_blocking(move || {
+            let _held = (running, runtime.enter());
+            shared.run(threads_max);
+        });
         self.started.lock().push(thread);
     }
 

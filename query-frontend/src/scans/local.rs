@@ -192,6 +192,7 @@ impl LocalScan {
             // Rules are not interactive, so they leave the other cores to dashboards.
             Threads::UpTo(_) if !job.age_max.is_zero() => Threads::Critical(1),
             Threads::UpTo(most) if job.is_critical => Threads::Critical(most),
+            Threads::UpTo(most) => Threads::Yielding(most),
             threads => threads,
         };
         let reading = read_shared(digests, threads, move |queue| {
