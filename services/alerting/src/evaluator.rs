@@ -280,7 +280,7 @@ impl Evaluator {
         let before = self.state();
         let records = self.group.schedule.includes(at);
         // Two leaders would write two values for one timestamp. Most ticks between the intervals write and send nothing.
-        let is_quiet = !records && before.rules.iter().all(|rule| rule.all_alerts().next().is_none());
+        let is_quiet = !records && !before.rules.iter().any(pace::has_active_alerts);
         if !is_quiet {
             self.store.confirm().await?;
         }

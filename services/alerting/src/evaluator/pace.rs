@@ -20,7 +20,7 @@ pub(super) struct LastEarly {
     is_settled: Vec<bool>,
 }
 
-fn has_active_alerts(state: &RuleState) -> bool {
+pub(super) fn has_active_alerts(state: &RuleState) -> bool {
     state.all_alerts().any(|alert| alert.state.is_active())
 }
 

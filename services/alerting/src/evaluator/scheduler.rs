@@ -141,7 +141,7 @@ impl Scheduler {
             Some(end) => evaluator.input_complete_until(end).await.map_or(latest, |until| until.min(latest)),
             None => latest,
         };
-        let outcome = self.evaluate_until(until, latest).await;
+        let outcome = self.evaluate_until(until, latest, runs_early).await;
         let recovery = self.failing_writes().or(recovery.filter(|_| is_recovering));
         match recovery.filter(|_| evaluator.cursor() < latest) {
             Some(recovery) if evaluator.evaluated_until() < latest => {
@@ -214,8 +214,13 @@ impl Scheduler {
         (outage.end.0 - start.0 >= WRITE_OUTAGE_MS).then_some(Recovery { outage, wait_end: None })
     }
 
-    /// Runs one batch of the regular evaluations up to `until`.
-    async fn evaluate_until(&mut self, until: TimestampMs, latest: TimestampMs) -> Result<(), AlertingError> {
+    /// Runs one batch of the regular evaluations up to `until`. If the group `runs_early`, those evaluations go ahead.
+    async fn evaluate_until(
+        &mut self,
+        until: TimestampMs,
+        latest: TimestampMs,
+        runs_early: bool,
+    ) -> Result<(), AlertingError> {
         let evaluator = Arc::clone(&self.evaluator);
         let (context, schedule) = (&evaluator.context, evaluator.group.ticks);
         if until < schedule.next_after(evaluator.cursor()) {
@@ -254,6 +259,9 @@ impl Scheduler {
             // An unreachable external Alertmanager would delay each evaluation by its timeout.
             if !self.is_sending_failing || at == latest {
                 self.send_alerts(latest, at < latest).await?;
+            }
+            if runs_early && !self.is_sending_failing {
+                self.evaluate_early().await?;
             }
         }
         Ok(())

@@ -109,19 +109,24 @@ impl Script {
 }
 
 /// Their results do not depend on the time within a second, nor on the threshold, which an edit changes.
-fn rules(threshold: i64) -> [Vec<Value>; 2] {
+fn rules(threshold: i64) -> [Vec<Value>; 3] {
     [
         vec![
             json!({"record": "all:tick", "expr": "vector(1)"}),
             json!({"record": "pod:requests:irate", "expr": "irate(requests[5s])"}),
             json!({"record": "all:load:sum", "expr": "sum(load)"}),
-            json!({"alert": "Busy", "expr": format!("load > {threshold}"), "for": "3s"}),
+            json!({"record": "pod:load:share", "expr": "load / on () group_left sum(load + 1)"}),
             json!({"alert": "Restarted", "expr": "resets(requests[15s]) > 0"}),
         ],
         vec![
             json!({"record": "pod:load:avg", "expr": "avg_over_time(load[5s])"}),
             json!({"alert": "Hot", "expr": format!("max_over_time(load[5s]) > {threshold}"), "keep_firing_for": "2s"}),
             json!({"alert": "Gone", "expr": "count_over_time(load[15s]) unless load", "for": "2s"}),
+        ],
+        // This group runs in batches, and on triggers.
+        vec![
+            json!({"alert": "Busy", "expr": format!("load > {threshold}"), "for": "3s"}),
+            json!({"alert": "Overloaded", "expr": format!("load > {threshold}")}),
         ],
     ]
 }
@@ -172,7 +177,7 @@ async fn compare_series(saturn: &Endpoint, prometheus: &Endpoint, script: &Scrip
     let seconds = BTreeSet::from_iter(COMPARED.filter(is_reliable));
     ensure!(seconds.len() > COMPARED.count() / 2, "Prometheus has evaluated only {seconds:?}");
 
-    for name in ["ALERTS", "pod:requests:irate", "all:load:sum", "pod:load:avg"] {
+    for name in ["ALERTS", "pod:requests:irate", "all:load:sum", "pod:load:share", "pod:load:avg"] {
         let got = written(saturn, script, name).await?;
         let wanted = written(prometheus, script, name).await?;
         let first = got.keys().next().with_context(|| format!("Saturn has not written {name}"))?;
@@ -244,7 +249,7 @@ async fn alerts_and_recorded_samples_equal_those_of_prometheus_3() -> Result<()>
     })
     .await?;
     let incidents = eventually("both report the same incidents", Duration::from_secs(40), async || {
-        ensure!(wanted.transitions().len() == 4 * PODS, "Alertmanager reported {:?}", wanted.transitions());
+        ensure!(wanted.transitions().len() == 5 * PODS, "Alertmanager reported {:?}", wanted.transitions());
         ensure!(got.transitions() == wanted.transitions(), "Saturn reported {:?}", got.transitions());
         Ok(Some(()))
     });
