@@ -64,6 +64,9 @@ pub(crate) struct Options {
     /// Duration of each measurement, in seconds.
     #[arg(long, default_value_t = 45)]
     seconds: u64,
+    /// The settings to measure.
+    #[arg(long, num_args = 1.., default_values = ["0s", "1s"], value_parser = ["0s", "1s"])]
+    alert_interval: Vec<String>,
 }
 
 #[tokio::main]
@@ -91,7 +94,9 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         "| `alert_interval` | Concurrent panels | Answered | Rejected | Alerts | p50 | p99 |\n|---|---|---|---|---|---|---|"
     );
     let mut are_limits_met = true;
-    for mode in &MODES {
+    for mode in
+        MODES.iter().filter(|mode| options.alert_interval.iter().any(|wanted| wanted == mode.alert_interval))
+    {
         cluster.saturnctl(
             0,
             &["tenant", "set", "--tenant=shop", &format!("alert_interval={}", mode.alert_interval)],
