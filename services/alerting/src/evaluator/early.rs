@@ -1,5 +1,6 @@
 //! Runs a group's early evaluations, and commits the alerts that they fire.
 
+use saturn_cluster::failpoints;
 use saturn_model::{TimestampMs, work};
 use saturn_ruler::rules::{AlertChange, GroupEvaluation};
 
@@ -62,8 +63,10 @@ impl Evaluator {
         let mut regular = (*regular).clone();
         let mut entries = self.event_entries(&changes, at);
         entries.extend(self.stored.name.state_entries(regular.add_early_alerts(fired)));
+        failpoints::hit("rules: evaluated");
         // The commit also proves that this node is still the leader.
         self.store.commit(entries).await?;
+        failpoints::hit("rules: committed");
         self.set_state(regular);
         Ok(true)
     }
