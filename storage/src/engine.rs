@@ -279,7 +279,7 @@ impl Engine {
         crate::segments::disk_index::tenants::all(&self.inner.store)
     }
 
-    /// The number of distinct hosts among the tenant's in-memory series (`SeriesLimits::hosts`).
+    /// The number of distinct hosts among the tenant's live series (`SeriesLimits::hosts`).
     pub fn hosts(&self, tenant: &TenantId) -> u64 {
         self.inner.store.tables.get(tenant).map_or(0, |table| table.hosts())
     }

@@ -192,6 +192,17 @@ impl Index {
         });
     }
 
+    /// Marks series as backfilled, or as live, in their tables.
+    pub(crate) fn set_backfilled(&self, ordinals: impl IntoIterator<Item = u32>, is_backfilled: bool) {
+        let mut slots: HashMap<u32, RoaringBitmap> = HashMap::new();
+        for entry in ordinals.into_iter().filter_map(|ordinal| self.entry(ordinal)) {
+            slots.entry(entry.tenant).or_default().insert(entry.slot);
+        }
+        for (position, slots) in slots {
+            self.tenants[position as usize].table.set_backfilled(&slots, is_backfilled);
+        }
+    }
+
     /// Removes series from the index and from their tables.
     pub(crate) fn remove(&mut self, removed: &RoaringBitmap) {
         self.tables.removals.fetch_add(1, Ordering::SeqCst);

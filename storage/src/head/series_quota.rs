@@ -1,7 +1,7 @@
 //! Per-tenant series limits. New series beyond a limit are rejected; existing series still accept samples.
 //!
 //! A backfill must not crowd out live series. So its series do not count against live ones in the tenant's series limits,
-//! and it leaves a reserve in the limits of the node and of hosts.
+//! its hosts do not count at all, and it leaves a reserve in the limit of the node.
 
 use std::collections::{HashMap, HashSet};
 
@@ -26,7 +26,7 @@ pub struct SeriesLimits {
     /// Maximum number of series with the same metric name per shard.
     #[default(u64::MAX)]
     pub per_metric: u64,
-    /// Maximum number of distinct hosts among the series on this node.
+    /// Maximum number of distinct hosts among the live series on this node.
     #[default(u64::MAX)]
     pub hosts: u64,
 }
@@ -126,18 +126,19 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
 
         // A client that is merely late adds few such series, and may use the reserve.
         let is_large_backfill = is_backfill && all.backfilled * RESERVE_SHARE > all.series;
-        let usable = |max: u64| if is_large_backfill { max - max / RESERVE_SHARE } else { max };
-        if room.node_series >= usable(room.node_series_max) {
+        let reserve = if is_large_backfill { room.node_series_max / RESERVE_SHARE } else { 0 };
+        if room.node_series >= room.node_series_max - reserve {
             return Err(SeriesLimit::Node);
         }
         if all.against(is_backfill) >= room.limits.series {
             return Err(SeriesLimit::Tenant);
         }
 
-        let host = labels.get(INSTANCE).map(host_of).filter(|host| !self.hosts.contains(host));
+        let host =
+            labels.get(INSTANCE).map(host_of).filter(|host| !is_backfill && !self.hosts.contains(host));
         let others =
             host.and_then(|host| existing.map_or(Some(0), |existing| existing.table.hosts_without(host)));
-        if others.is_some_and(|others| others + self.hosts.len() as u64 >= usable(room.limits.hosts)) {
+        if others.is_some_and(|others| others + self.hosts.len() as u64 >= room.limits.hosts) {
             return Err(SeriesLimit::Hosts);
         }
 
@@ -187,7 +188,8 @@ mod tests {
             let labels = &labels("a", "one:1", n);
             index.add(
                 position,
-                [NewSeries { ordinal: n, fingerprint: Fingerprint(n.into()), labels }].into_iter(),
+                [NewSeries { ordinal: n, fingerprint: Fingerprint(n.into()), labels, is_backfilled: false }]
+                    .into_iter(),
             );
         }
         let backfill = RoaringBitmap::new();

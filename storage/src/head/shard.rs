@@ -182,7 +182,7 @@ impl Shard {
             let ordinal = head.next_ordinal;
             head.next_ordinal = ordinal.checked_add(1).expect("ordinals were checked when they were given");
             head.series_refs.insert(fingerprint.0, SeriesRef { ordinal, tenant });
-            NewSeries { ordinal, fingerprint, labels }
+            NewSeries { ordinal, fingerprint, labels, is_backfilled: head.backfill.contains(ordinal) }
         });
         index.add(tenant, numbered);
         (head.next_ordinal - before) as usize

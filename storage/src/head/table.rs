@@ -100,6 +100,8 @@ struct State {
     shards: BTreeMap<ShardId, Posting>,
     /// The slots that have a series.
     all: RoaringBitmap,
+    /// The slots of the series that have only old samples. Their hosts do not count.
+    backfilled: RoaringBitmap,
     /// Each [`Reading`] that began after the last removal has a clone.
     readings: Arc<()>,
     /// Oldest first.
@@ -159,6 +161,7 @@ pub(crate) struct NewSeries<'a> {
     pub(crate) ordinal: u32,
     pub(crate) fingerprint: Fingerprint,
     pub(crate) labels: &'a Labels,
+    pub(crate) is_backfilled: bool,
 }
 
 impl Default for SeriesTable {
@@ -192,8 +195,25 @@ impl SeriesTable {
             pairs.iter().for_each(|pair| state.symbols.posting_mut(*pair).insert(slot));
             state.shards.entry(shard).or_default().insert(slot);
             state.all.insert(slot);
+            if new.is_backfilled {
+                state.backfilled.insert(slot);
+            }
+            if !state.backfilled.is_empty() {
+                state.symbols.recount_host(&pairs, &state.backfilled);
+            }
             added(new, slot, metric);
         }
+    }
+
+    /// Marks series as backfilled, or as live.
+    pub(super) fn set_backfilled(&self, slots: &RoaringBitmap, is_backfilled: bool) {
+        let state = &mut *self.state.write();
+        if is_backfilled {
+            state.backfilled |= slots;
+        } else {
+            state.backfilled -= slots;
+        }
+        state.recount_hosts(slots);
     }
 
     /// Removes series of a shard.
@@ -227,12 +247,12 @@ impl SeriesTable {
         self.state.read().symbols.find(name, value)
     }
 
-    /// The number of distinct hosts among the series.
+    /// The number of distinct hosts among the live series.
     pub(crate) fn hosts(&self) -> u64 {
         self.state.read().symbols.hosts().len() as u64
     }
 
-    /// The number of distinct hosts among the series, or `None` if `host` is one of them.
+    /// The number of distinct hosts among the live series, or `None` if `host` is one of them.
     pub(crate) fn hosts_without(&self, host: &str) -> Option<u64> {
         let state = self.state.read();
         let hosts = state.symbols.hosts();
@@ -241,6 +261,12 @@ impl SeriesTable {
 }
 
 impl State {
+    fn recount_hosts(&mut self, slots: &RoaringBitmap) {
+        for slot in slots {
+            self.symbols.recount_host(self.rows.pairs(slot), &self.backfilled);
+        }
+    }
+
     fn remove(&mut self, shard: ShardId, slots: RoaringBitmap) {
         let mut pairs = Vec::from_iter(slots.iter().flat_map(|slot| self.rows.pairs(slot)).copied());
         pairs.sort_unstable();
@@ -249,6 +275,10 @@ impl State {
         pairs.retain(|pair| self.symbols.remove_series(*pair, &slots, &mut names));
 
         self.all -= &slots;
+        self.backfilled -= &slots;
+        if !self.backfilled.is_empty() {
+            self.recount_hosts(&slots);
+        }
         let of_shard = self.shards.entry(shard).or_default();
         of_shard.remove(&slots);
         if of_shard.is_empty() {

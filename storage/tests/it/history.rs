@@ -194,6 +194,38 @@ fn backfilled_series_do_not_count_against_live_ones() {
 }
 
 #[test]
+fn hosts_count_only_once_they_have_recent_samples() {
+    let dir = tempfile::tempdir().unwrap();
+    let today = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() / 86_400;
+    let open_with_limit = || {
+        let engine = open(dir.path());
+        let default = SeriesLimits { hosts: 3, ..SeriesLimits::default() };
+        let limits = PerTenant { default, ..PerTenant::default() };
+        engine.set_tenants(Retention::default(), PerTenant::default(), limits);
+        engine
+    };
+    let of_host = |metric, host, day| SeriesColumns {
+        labels: labels(&[("__name__", metric), ("instance", host)]),
+        ..series(0, day)
+    };
+
+    let engine = open_with_limit();
+    for host in ["a", "b", "c", "d", "e"] {
+        assert_eq!(write(&engine, &of_host("load", host, today - 5)), 0);
+    }
+    assert_eq!(write(&engine, &of_host("load", "live", today)), 0);
+    assert_eq!(engine.hosts(&tenant("t")), 1);
+    drop(engine);
+
+    // One host continues its series, and one begins another.
+    let engine = open_with_limit();
+    assert_eq!(engine.hosts(&tenant("t")), 1);
+    let recent = [("load", "a"), ("up", "b"), ("up", "c")];
+    assert_eq!(recent.map(|(metric, host)| write(&engine, &of_host(metric, host, today))), [0, 0, 1]);
+    assert_eq!(engine.hosts(&tenant("t")), 3);
+}
+
+#[test]
 fn a_negative_matcher_excludes_a_series_whose_import_is_in_progress() {
     fn values_of_n(engine: &Engine, name: &str) -> Vec<String> {
         let matchers = vec![matcher("__name__", MatchOp::Equal, name), matcher("n", MatchOp::NotEqual, "1")];

@@ -48,7 +48,8 @@ impl Node {
         let tenant = index.tenant_position(&demo());
         index.add(
             tenant,
-            [NewSeries { ordinal, fingerprint: Fingerprint(ordinal.into()), labels }].into_iter(),
+            [NewSeries { ordinal, fingerprint: Fingerprint(ordinal.into()), labels, is_backfilled: false }]
+                .into_iter(),
         );
         self.model.insert((SHARDS[shard], ordinal), labels.clone());
         self.next_ordinal += 1;

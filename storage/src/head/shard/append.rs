@@ -131,10 +131,13 @@ impl<'a> LockedBatch<'a> {
         }
 
         let before = head.bytes();
+        let now_live = head.track_backfill(&plan, rules.room.live_from_ms);
+        if !now_live.is_empty() {
+            shard.index.read().set_backfilled(now_live, false);
+        }
         if !plan.new_series.is_empty() {
             appended.new_series = shard.add_series(&mut head, &batch.tenant, plan.new_series.iter().copied());
         }
-        head.track_backfill(&plan, rules.room.live_from_ms);
         head.insert_samples(&plan, rules.lateness, &mut appended);
         head.find_contested(batch, &plan, &mut appended);
         head.samples.sums.extend(sums.iter());

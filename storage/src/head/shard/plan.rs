@@ -102,10 +102,12 @@ impl Head {
         Ok((plan, unstored, sums))
     }
 
-    /// Marks the plan's new series as backfilled if they have only old samples, and series with recent ones as live.
-    pub(super) fn track_backfill(&mut self, plan: &AppendPlan<'_>, live_from_ms: i64) {
+    /// Marks the plan's new series as backfilled if they have only old samples, and series with recent ones as live. Returns
+    /// the existing series that have become live.
+    pub(super) fn track_backfill(&mut self, plan: &AppendPlan<'_>, live_from_ms: i64) -> Vec<u32> {
+        let mut now_live = Vec::new();
         if self.backfill.is_empty() && plan.new_series.is_empty() {
-            return;
+            return now_live;
         }
 
         for (series, timestamps) in
@@ -113,12 +115,15 @@ impl Head {
         {
             for (ordinal, range) in series {
                 if timestamps[range.clone()].iter().any(|time| *time >= live_from_ms) {
-                    self.backfill.remove(*ordinal);
+                    if self.backfill.remove(*ordinal) && *ordinal < plan.first_new {
+                        now_live.push(*ordinal);
+                    }
                 } else if *ordinal >= plan.first_new {
                     self.backfill.insert(*ordinal);
                 }
             }
         }
+        now_live
     }
 }
 

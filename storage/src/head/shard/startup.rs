@@ -146,6 +146,7 @@ impl Shard {
         head.ordinal_history.add(idle.now_ms, next);
         let live_from_ms = idle.now_ms.saturating_sub(BACKFILL_AGE_MS);
         head.backfill = index.ordinals() - head.present(index.ordinals(), live_from_ms, i64::MAX);
+        index.set_backfilled(&head.backfill, true);
         let on_disk = head.segments.iter().map(|segment| segment.last_ms).max();
         if let Some(newest) = head.latest().map(|(_, at)| at).max().max(on_disk) {
             head.recent_writes.invalidate(newest);

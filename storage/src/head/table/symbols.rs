@@ -1,7 +1,7 @@
 //! The label pairs of a series table. Each is stored once, has an ID and a posting list, and exists for as long as a
 //! series has it.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
@@ -43,8 +43,10 @@ pub(super) struct Symbols {
     names: Vec<Name>,
     free_names: Vec<NameId>,
     by_name: BTreeMap<Arc<str>, NameId>,
-    /// How many values of [`INSTANCE`] each host has.
+    /// How many values of [`INSTANCE`] each host has, without the backfilled ones.
     hosts: HashMap<Box<str>, u32>,
+    /// The values of [`INSTANCE`] whose series are all backfilled.
+    backfilled_instances: HashSet<PairId>,
     /// Grows with every change of any name's values.
     version: u64,
 }
@@ -174,6 +176,23 @@ impl Symbols {
         &self.hosts
     }
 
+    /// Counts the host of a series only if its instance has a series outside of `backfilled`. The series has these pairs.
+    pub(super) fn recount_host(&mut self, pairs: &[PairId], backfilled: &RoaringBitmap) {
+        let Some(id) = self.pair_named(pairs, INSTANCE) else { return };
+        let Pair { value, posting, .. } = &self.pairs[id as usize];
+        if posting.is_empty() {
+            return;
+        }
+
+        if posting.count_in(backfilled) == posting.len() {
+            if self.backfilled_instances.insert(id) {
+                remove_instance(&mut self.hosts, value);
+            }
+        } else if self.backfilled_instances.remove(&id) {
+            *self.hosts.entry(host_of(value).into()).or_default() += 1;
+        }
+    }
+
     fn name_or_insert(&mut self, name: &str) -> NameId {
         if let Some(id) = self.by_name.get(name) {
             return *id;
@@ -240,13 +259,8 @@ impl Symbols {
         if let Ok(entry) = self.by_hash.find_entry(hash_of(&name.text, &pair.value), |known| *known == id) {
             entry.remove();
         }
-        if &*name.text == INSTANCE
-            && let Some(instances) = self.hosts.get_mut(host_of(&pair.value))
-        {
-            *instances -= 1;
-            if *instances == 0 {
-                self.hosts.remove(host_of(&pair.value));
-            }
+        if &*name.text == INSTANCE && !self.backfilled_instances.remove(&id) {
+            remove_instance(&mut self.hosts, &pair.value);
         }
         if name.values.is_empty() {
             self.by_name.remove(&name.text);
@@ -299,6 +313,14 @@ impl Symbols {
     pub(super) fn bytes(&self) -> usize {
         let used = self.pairs.iter().filter(|pair| !pair.posting.is_empty());
         used.map(|pair| size_of::<Pair>() + 56 + pair.value.len() + pair.posting.heap_bytes()).sum()
+    }
+}
+
+fn remove_instance(hosts: &mut HashMap<Box<str>, u32>, instance: &str) {
+    let Some(instances) = hosts.get_mut(host_of(instance)) else { return };
+    *instances -= 1;
+    if *instances == 0 {
+        hosts.remove(host_of(instance));
     }
 }
 
