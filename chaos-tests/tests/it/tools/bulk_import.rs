@@ -153,6 +153,16 @@ async fn replicas_are_merged_and_downsampled_blocks_fill_the_tiers() -> Result<(
 }
 
 #[tokio::test]
+async fn a_series_keeps_its_own_label_over_an_external_one() -> Result<()> {
+    let fixture = Fixture::single().await?;
+    fixture.block(2, &ones(fixture.day(3), 0..10), json!({"labels": {"n": "outer", "site": "eu"}}))?;
+
+    fixture.import(&[], 0, &["imported 20 "])?;
+    fixture.check(r#"count(count_over_time(orders{site="eu", n!="outer"}[5d]))"#, fixture.today, "2").await?;
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
 async fn aggregates_that_give_way_to_raw_samples_are_counted() -> Result<()> {
     let fixture = Fixture::single().await?;
     fixture.run(&["tenant", "set", "retention=forever"], 0, &[])?;

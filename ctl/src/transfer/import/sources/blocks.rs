@@ -188,14 +188,14 @@ fn join(parts: Vec<SeriesColumns>, resolution: SourceResolution) -> SeriesColumn
     joined.unwrap_or_default()
 }
 
-/// Adds external labels, which replace those of the series, as in Thanos's queries.
+/// Adds the external labels that a series lacks, as remote write does.
 fn with_labels(labels: &Labels, external: &Labels) -> Labels {
     if external.is_empty() {
         return labels.clone();
     }
 
-    let own = labels.iter().filter(|(name, _)| external.get(name).is_none());
-    Labels::from_pairs(own.chain(external.iter())).expect("the names are valid and distinct")
+    let added = external.iter().filter(|(name, _)| labels.get(name).is_none());
+    Labels::from_pairs(labels.iter().chain(added)).expect("the names are valid and distinct")
 }
 
 impl Source for Blocks<'_> {

@@ -4,10 +4,11 @@
 //! without its resets. Saturn's tiers keep samples instead. The expanded samples reproduce the first four aggregates of each
 //! window. For a counter they reproduce its increase, at the expense of the sum in windows with a reset.
 
+use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
 use saturn_model::varint::split_varint;
-use saturn_model::{SeriesColumns, WireError};
+use saturn_model::{SeriesColumns, WireError, is_stale_nan};
 
 use super::chunks::decode_chunk;
 use crate::prometheus::remote_read::{PbSample, TimeSeries};
@@ -23,6 +24,8 @@ pub struct Aggregates {
     windows: Vec<Window>,
     /// The last raw value of the previous chunk.
     last_raw: Option<f64>,
+    /// The samples of plain chunks, which Thanos has left in some downsampled blocks.
+    plain: SeriesColumns,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +49,7 @@ fn damaged() -> WireError {
 impl Aggregates {
     /// Begins a series whose windows have this length.
     pub fn new(resolution_ms: i64) -> Self {
-        Self { resolution_ms, windows: Vec::new(), last_raw: None }
+        Self { resolution_ms, windows: Vec::new(), last_raw: None, plain: SeriesColumns::default() }
     }
 
     /// Adds the next chunk, which begins with its encoding.
@@ -54,7 +57,7 @@ impl Aggregates {
     /// # Errors
     /// If it is damaged, or has native histograms.
     pub fn add_chunk(&mut self, chunk: &[u8]) -> Result<(), WireError> {
-        let mut rest = chunk.strip_prefix(&[ENCODING]).ok_or_else(damaged)?;
+        let Some(mut rest) = chunk.strip_prefix(&[ENCODING]) else { return self.add_plain_chunk(chunk) };
         let mut next = || column(&mut rest);
         let [counts, sums, mins, maxes, counter] = [next()?, next()?, next()?, next()?, next()?];
         if [&sums, &mins, &maxes].iter().any(|column| column.len() != counts.len()) {
@@ -70,12 +73,14 @@ impl Aggregates {
         self.last_raw = Some(counter_at(counts.len() + 1));
 
         for (at, count) in counts.iter().enumerate().filter(|(_, count)| count.value != 0.0) {
+            // Thanos before 0.33 left the initial minimum and maximum in a window that had only NaN.
+            let is_nan = mins[at].value.partial_cmp(&maxes[at].value).is_none_or(Ordering::is_gt);
             let window = Window {
                 end_ms: count.timestamp,
                 count: count.value as u32,
                 sum: sums[at].value,
-                min: mins[at].value,
-                max: maxes[at].value,
+                min: if is_nan { f64::NAN } else { mins[at].value },
+                max: if is_nan { f64::NAN } else { maxes[at].value },
                 increase: counter_at(at + 1) - counter_at(at) + if at == 0 { since_last_chunk } else { 0.0 },
                 first,
             };
@@ -88,10 +93,28 @@ impl Aggregates {
         Ok(())
     }
 
+    fn add_plain_chunk(&mut self, chunk: &[u8]) -> Result<(), WireError> {
+        for sample in floats(chunk)?.into_iter().filter(|sample| !is_stale_nan(sample.value)) {
+            if self.plain.timestamps.last().is_none_or(|last| *last < sample.timestamp) {
+                self.plain.timestamps.push(sample.timestamp);
+                self.plain.values.push(sample.value);
+                self.last_raw = Some(sample.value);
+            }
+        }
+        Ok(())
+    }
+
     /// The time after which the samples of a window lie.
     fn start_ms(&self, before: Option<&Window>, window: &Window) -> i64 {
         let boundary = window.end_ms.saturating_sub(window.end_ms.rem_euclid(self.resolution_ms) + 1);
-        before.map_or(boundary, |before| boundary.max(before.end_ms))
+        let start_ms = before.map_or(boundary, |before| boundary.max(before.end_ms));
+        self.last_plain(start_ms, window).map_or(start_ms, |(time_ms, _)| time_ms)
+    }
+
+    /// The last plain sample between a time and the end of a window.
+    fn last_plain(&self, after_ms: i64, window: &Window) -> Option<(i64, f64)> {
+        let at = self.plain.timestamps.partition_point(|time_ms| *time_ms < window.end_ms).checked_sub(1)?;
+        Some((self.plain.timestamps[at], self.plain.values[at])).filter(|(time_ms, _)| *time_ms > after_ms)
     }
 
     /// The samples of the windows that touch a time range.
@@ -105,6 +128,10 @@ impl Aggregates {
         for (at, window) in self.windows.iter().enumerate() {
             let before = at.checked_sub(1).map(|at| &self.windows[at]);
             let after = self.windows.get(at + 1);
+            if let Some((_, value)) = self.last_plain(before.map_or(i64::MIN, |before| before.end_ms), window)
+            {
+                previous = value;
+            }
             let last = window.last_value(previous, after);
             let previous = std::mem::replace(&mut previous, last);
             let start_ms = self.start_ms(before, window);
@@ -124,7 +151,9 @@ impl Aggregates {
 
             let is_rising = before.is_some_and(|before| before.max <= window.min)
                 && after.is_some_and(|after| window.max <= after.min);
-            if is_counter && window.has_reset(previous) {
+            if window.min.is_nan() {
+                series.values.extend((0..count).map(|_| f64::NAN));
+            } else if is_counter && window.has_reset(previous) {
                 series.values.extend(window.with_resets(previous, last));
             } else if is_counter || is_rising {
                 series.values.extend(window.rising());
@@ -132,6 +161,7 @@ impl Aggregates {
                 series.values.extend(window.level());
             }
         }
+        series.merge_raw(&self.plain.between(*times.start(), *times.end()));
         series
     }
 
@@ -155,9 +185,14 @@ fn column(rest: &mut &[u8]) -> Result<Vec<PbSample>, WireError> {
         return Ok(Vec::new());
     }
 
-    let chunk = rest.split_off(..=len).ok_or_else(damaged)?;
+    floats(rest.split_off(..=len).ok_or_else(damaged)?)
+}
+
+/// Decodes a chunk that begins with its encoding.
+fn floats(chunk: &[u8]) -> Result<Vec<PbSample>, WireError> {
+    let (encoding, data) = chunk.split_first().ok_or_else(damaged)?;
     let mut series = TimeSeries::default();
-    decode_chunk(chunk[0].into(), &chunk[1..], &mut series)?;
+    decode_chunk((*encoding).into(), data, &mut series)?;
     if !series.histograms.is_empty() {
         return Err(WireError::Invalid("downsampled native histograms are not supported".into()));
     }
@@ -218,14 +253,14 @@ impl Window {
         values
     }
 
-    /// The minimum, the maximum, and otherwise the mean of the remaining values.
+    /// The minimum, the maximum, and otherwise the mean of the remaining values, which is NaN if any of them was.
     fn level(&self) -> Vec<f64> {
         if self.count < 4 {
             return self.rising();
         }
 
         let mean = (self.sum - self.min - self.max) / f64::from(self.count - 2);
-        let mut values = vec![mean.max(self.min).min(self.max); self.count as usize];
+        let mut values = vec![mean.clamp(self.min, self.max); self.count as usize];
         values[1] = self.min;
         values[2] = self.max;
         values
@@ -260,7 +295,7 @@ mod tests {
     use saturn_model::varint::put_varint;
 
     use super::*;
-    use crate::prometheus::remote_read::xor_chunks;
+    use crate::prometheus::remote_read::{Chunk, xor_chunks};
 
     const RESOLUTION_MS: i64 = 300_000;
     const PER_WINDOW: usize = 20;
@@ -272,6 +307,48 @@ mod tests {
     fn aggregates(values: &[f64]) -> [f64; 4] {
         let fold = |combine: fn(f64, f64) -> f64| values.iter().copied().reduce(combine).unwrap();
         [values.len() as f64, fold(|a, b| a + b), fold(f64::min), fold(f64::max)]
+    }
+
+    fn chunk_of(columns: impl Iterator<Item = Chunk>) -> Vec<u8> {
+        let mut chunk = vec![ENCODING];
+        for column in columns {
+            put_varint(&mut chunk, column.data.len() as u64);
+            chunk.push(1);
+            chunk.extend(column.data);
+        }
+        chunk
+    }
+
+    /// A chunk of one window with this count, sum, minimum and maximum, and without a counter.
+    fn window(number: i64, aggregates: [f64; 4]) -> Vec<u8> {
+        let end = [(number + 1) * RESOLUTION_MS - 1];
+        [chunk_of(aggregates.into_iter().flat_map(|value| xor_chunks(&end, &[value]))), vec![0]].concat()
+    }
+
+    #[test]
+    fn windows_with_nan_get_no_other_values_than_the_source_had() {
+        let mut read = Aggregates::new(RESOLUTION_MS);
+        read.add_chunk(&window(0, [4.0, f64::NAN, f64::MAX, f64::MIN])).unwrap();
+        read.add_chunk(&window(1, [4.0, f64::NAN, 1.0, 2.0])).unwrap();
+
+        let values = read.expand("latency", &(0..=i64::MAX)).values;
+        assert_eq!(format!("{values:?}"), "[NaN, NaN, NaN, NaN, NaN, 1.0, 2.0, NaN]");
+    }
+
+    #[test]
+    fn plain_and_empty_chunks_lie_between_aggregates() {
+        let plain = xor_chunks(&[400_000, 700_000], &[5.0, 6.0]).remove(0).data;
+        let mut read = Aggregates::new(RESOLUTION_MS);
+        for chunk in [
+            window(0, [1.0, 1.0, 1.0, 1.0]),
+            [vec![1], plain].concat(),
+            vec![1, 0, 0],
+            window(2, [2.0, 15.0, 7.0, 8.0]),
+        ] {
+            read.add_chunk(&chunk).unwrap();
+        }
+
+        assert_eq!(read.expand("requests_total", &(0..=i64::MAX)).values, [1.0, 5.0, 6.0, 7.0, 8.0]);
     }
 
     /// Downsamples to chunks of five windows, and expands those.
@@ -289,13 +366,7 @@ mod tests {
             let counter = Vec::from_iter([raw[0]].into_iter().chain(adjusted).chain(raw.last().copied()));
             let counter = xor_chunks(&[&[ends[0] - 1], &ends[..], &ends[4..]].concat(), &counter);
 
-            let mut chunk = vec![ENCODING];
-            for part in (0..4).flat_map(column).chain(counter) {
-                put_varint(&mut chunk, part.data.len() as u64);
-                chunk.push(1);
-                chunk.extend(part.data);
-            }
-            read.add_chunk(&chunk).unwrap();
+            read.add_chunk(&chunk_of((0..4).flat_map(column).chain(counter))).unwrap();
         }
 
         let series = read.expand(metric, &(0..=i64::MAX));
