@@ -15,7 +15,7 @@ use crate::terminal::output::print_stderr;
 use crate::transfer::http::{Backoff, HttpError};
 use crate::transfer::import::sink::{Origin, Sink};
 use crate::transfer::remote_read::labels_of;
-use crate::transfer::selection::{Times, date, day_of, describe_days, is_selected};
+use crate::transfer::selection::{Times, date, day_of, describe_days};
 
 /// Maximum number of metrics in one request.
 const GROUP_MAX: usize = 64;
@@ -175,7 +175,7 @@ impl<'a, 's> DayReader<'a, 's> {
                     continue;
                 };
                 let unread = self.cursor.unread(labels.metric_name(), times);
-                if is_selected(&server.selectors[..at], &labels) || unread.is_empty() {
+                if !server.is_first_selected_by(at, &labels) || unread.is_empty() {
                     continue;
                 }
 
