@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
 use saturn_formats::decoders::WrongUnit;
-use saturn_formats::prometheus::exposition::SampleLine;
+use saturn_formats::prometheus::exposition::{SampleLine, format_bound};
 use saturn_formats::prometheus::remote_read::{PbSample, TimeSeries};
 use saturn_formats::text_file;
 use saturn_model::Labels;
@@ -92,6 +92,7 @@ impl Source for OpenMetricsFile<'_> {
         let mut buffered = Buffered::default();
         let mut position = 0;
         let mut has_ended = false;
+        let mut bounds = None;
         for (number, text) in (1_u64..).zip(text_file::lines(reader)) {
             let text = text.with_context(|| format!("{name}, line {number}"))?;
             position += text.len();
@@ -101,12 +102,15 @@ impl Source for OpenMetricsFile<'_> {
                 bail!("{name}, line {number}: unexpected text after # EOF");
             }
             has_ended |= line == "# EOF";
+            if let Some(declaration) = line.strip_prefix("# TYPE ") {
+                bounds = Bounds::of(declaration);
+            }
             if number <= imported_lines || line.is_empty() || line.starts_with('#') {
                 continue;
             }
 
-            let (labels, sample) =
-                parse(line, now_ms).map_err(|reason| anyhow!("{name}, line {number}: {reason}: {line}"))?;
+            let (labels, sample) = parse(line, bounds.as_ref(), now_ms)
+                .map_err(|reason| anyhow!("{name}, line {number}: {reason}: {line}"))?;
             self.retention.check(sample.timestamp)?;
             buffered.add(labels, sample);
             if buffered.bytes >= BUFFERED_BYTES_MAX {
@@ -148,8 +152,42 @@ impl Buffered {
     }
 }
 
-fn parse(line: &str, now_ms: i64) -> Result<(Labels, PbSample), &'static str> {
-    let line = SampleLine::parse(line)?;
+/// The series of a histogram or summary that have a number in a label.
+struct Bounds {
+    metric: String,
+    label: &'static str,
+}
+
+impl Bounds {
+    /// Reads the name and the type of a metric family.
+    fn of(declaration: &str) -> Option<Self> {
+        let (name, kind) = declaration.rsplit_once(' ')?;
+        let name = name.trim().trim_matches('"');
+        match kind {
+            "histogram" => Some(Self { metric: format!("{name}_bucket"), label: "le" }),
+            "summary" => Some(Self { metric: name.to_owned(), label: "quantile" }),
+            _ => None,
+        }
+    }
+
+    /// Spells the number as a scrape does.
+    fn normalize(&self, line: &mut SampleLine) {
+        for (name, value) in &mut line.labels {
+            if line.name == self.metric
+                && name == self.label
+                && let Ok(bound) = value.parse()
+            {
+                *value = format_bound(bound);
+            }
+        }
+    }
+}
+
+fn parse(line: &str, bounds: Option<&Bounds>, now_ms: i64) -> Result<(Labels, PbSample), &'static str> {
+    let mut line = SampleLine::parse(line)?;
+    if let Some(bounds) = bounds {
+        bounds.normalize(&mut line);
+    }
     let seconds = line.time.ok_or("the sample has no timestamp")?;
     let timestamp = timestamp_ms(seconds, now_ms).clamp(-TIME_MAX_MS, TIME_MAX_MS);
     Ok((line.series(&[]).map_err(|_| "invalid labels")?, PbSample { value: line.value, timestamp }))
@@ -164,6 +202,20 @@ fn timestamp_ms(seconds: f64, now_ms: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bounds_are_spelled_as_in_a_scrape() {
+        for (declaration, series, expected) in [
+            ("wait histogram", r#"wait_bucket{le="1"}"#, r#"wait_bucket{le="1.0"}"#),
+            ("wait histogram", r#"wait_bucket{le="+Inf"}"#, r#"wait_bucket{le="+Inf"}"#),
+            ("wait summary", r#"wait{quantile="0"}"#, r#"wait{quantile="0.0"}"#),
+            ("wait histogram", r#"other_bucket{le="1"}"#, r#"other_bucket{le="1"}"#),
+            ("wait gauge", r#"wait{quantile="0"}"#, r#"wait{quantile="0"}"#),
+        ] {
+            let (labels, _) = parse(&format!("{series} 1 60"), Bounds::of(declaration).as_ref(), 0).unwrap();
+            assert_eq!(labels.to_string(), expected);
+        }
+    }
 
     #[test]
     fn timestamps_in_another_unit_are_converted() {
