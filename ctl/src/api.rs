@@ -10,7 +10,7 @@ use reqwest::header::{AUTHORIZATION, CACHE_CONTROL, HeaderMap, HeaderName, Heade
 use reqwest::{Method, StatusCode};
 use saturn_proto::operator;
 use saturn_proto::report::MemberReport;
-use saturn_tls::{ClientOptions, Trust};
+use saturn_tls::ClientOptions;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -94,16 +94,8 @@ pub(crate) struct Credentials {
     pub(crate) tenant: Option<String>,
     /// Extra headers, for proxies.
     pub(crate) headers: HeaderMap,
-    /// The server certificates to accept.
-    pub(crate) trust: Trust,
-    /// The certificate for nodes that require mutual TLS.
-    pub(crate) certificate: Option<ClientCertificate>,
-}
-
-/// A certificate chain and its private key, in PEM format.
-pub(crate) struct ClientCertificate {
-    pub(crate) chain: String,
-    pub(crate) key: String,
+    /// The server certificates to accept, and the certificate for nodes that require mutual TLS.
+    pub(crate) tls: ClientOptions,
 }
 
 /// HTTP client for one node.
@@ -119,8 +111,8 @@ pub(crate) struct ApiClient {
     /// Whether to send the admin authorization with every request.
     is_operator: bool,
     tenant: Option<String>,
-    /// Whether the address comes from --address.
-    is_own: bool,
+    /// What the names of the server's TLS flags begin with. It is empty for the node at --address.
+    flag_prefix: &'static str,
     /// The node to which requests are forwarded.
     node: Option<String>,
 }
@@ -191,7 +183,7 @@ pub(crate) fn base_url(address: &str) -> String {
 }
 
 impl ApiClient {
-    pub(crate) fn new(address: &str, credentials: &Credentials) -> anyhow::Result<Self> {
+    pub(crate) fn new(address: &str, credentials: Credentials) -> anyhow::Result<Self> {
         let secret = credentials.secret.as_deref().map(operator::authorization);
         let key = credentials.key.as_ref().map(|key| format!("Bearer {key}"));
         let basic = |(name, password)| format!("Basic {}", BASE64.encode(format!("{name}:{password}")));
@@ -200,35 +192,41 @@ impl ApiClient {
         let authorization = secret.or(key).or(user);
         let authorization =
             authorization.unwrap_or_else(|| operator::authorization(operator::LOOPBACK_SECRET));
-        let mut headers = credentials.headers.clone();
+        let mut headers = credentials.headers;
         if let Some(reader) = reader {
             let mut value = HeaderValue::from_str(&reader)
                 .context("the credentials contain characters that are not valid in an HTTP header")?;
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
-        let identity = credentials.certificate.as_ref().map(|ClientCertificate { chain, key }| {
-            saturn_tls::identity(saturn_tls::certificates(chain)?, key)
-        });
-        let identity = identity.transpose().context("invalid --client-cert-file or --client-key-file")?;
-        let tls = ClientOptions { trust: credentials.trust.clone(), identity, ..ClientOptions::default() };
         let http = reqwest::Client::builder()
             .timeout(TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
             .default_headers(headers)
-            .tls_backend_preconfigured(tls.build()?)
+            .tls_backend_preconfigured(credentials.tls.build()?)
             .build()?;
         let base = base_url(address);
         let address = without_password(&base);
-        let tenant = credentials.tenant.clone();
-        Ok(Self { http, address, base, authorization, is_operator: false, tenant, is_own: true, node: None })
+        let tenant = credentials.tenant;
+        Ok(Self {
+            http,
+            address,
+            base,
+            authorization,
+            is_operator: false,
+            tenant,
+            flag_prefix: "",
+            node: None,
+        })
     }
 
     /// Creates a client for a server of another system.
-    pub(crate) fn foreign(address: &str, headers: &[(HeaderName, HeaderValue)]) -> anyhow::Result<Self> {
-        let credentials =
-            Credentials { headers: headers.iter().cloned().collect(), ..Credentials::default() };
-        Ok(Self { is_own: false, ..Self::new(address, &credentials)? })
+    pub(crate) fn foreign(
+        address: &str,
+        credentials: Credentials,
+        flag_prefix: &'static str,
+    ) -> anyhow::Result<Self> {
+        Ok(Self { flag_prefix, ..Self::new(address, credentials)? })
     }
 
     /// Returns a client with admin authorization, which can also read the data of suspended tenants.
@@ -409,13 +407,16 @@ impl ApiClient {
     pub(crate) fn unreachable(&self, error: reqwest::Error) -> anyhow::Error {
         // Show only the root cause; the layers between "cannot reach" and "connection refused" add nothing.
         let mut cause = anyhow::Error::new(error).root_cause().to_string();
+        let prefix = self.flag_prefix;
         if cause.contains("UnknownIssuer") {
-            cause.push_str(": pass the CA certificate with --ca-file");
+            cause += &format!(": pass the CA certificate with --{prefix}ca-file");
         } else if cause.contains("CertificateRequired") {
-            cause.push_str(": pass a client certificate with --client-cert-file and --client-key-file");
+            cause += &format!(
+                ": pass a client certificate with --{prefix}client-cert-file and --{prefix}client-key-file"
+            );
         }
         let address = &self.address;
-        let hint = if self.is_own { " (set the address with --address or SATURN_ADDRESS)" } else { "" };
+        let hint = if prefix.is_empty() { " (set the address with --address or SATURN_ADDRESS)" } else { "" };
         anyhow::Error::msg(cause).context(format!("cannot reach {address}{hint}"))
     }
 

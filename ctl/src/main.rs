@@ -23,6 +23,7 @@ mod slo;
 mod tenant;
 mod terminal;
 mod time;
+mod tls_files;
 mod transfer;
 
 use std::path::{Path, PathBuf};
@@ -38,13 +39,14 @@ use saturn_proto::report::ReloadReport;
 
 use crate::access::{audit, certificate, key, login, session};
 use crate::alerting::{alerts, rules};
-use crate::api::{ApiClient, ClientCertificate, Credentials, NodeArg};
+use crate::api::{ApiClient, Credentials, NodeArg};
 use crate::cluster::{archive, clock, doctor, maintenance, ring, shard, storage};
 use crate::profile::{Profile, overrides};
 use crate::query::series;
 use crate::tenant::metrics;
-use crate::terminal::exit::{self, Exit, UsageError};
+use crate::terminal::exit::{self, Exit};
 use crate::terminal::output::{self, Output};
+use crate::tls_files::TlsFiles;
 
 /// The help heading of the flags that all commands have.
 const GLOBAL: &str = "Global options";
@@ -266,12 +268,6 @@ fn credentials(cli: &Cli, profile: &Profile, address: &str) -> anyhow::Result<Cr
         profile.clone()
     };
     let password = password_file.as_deref().map(read_password).transpose()?;
-    let ca_file = cli.ca_file.as_deref().or(profile.ca_file.as_deref());
-    let trust = ca_file.map(|file| {
-        let pem = read(file)?;
-        let found = saturn_tls::certificates(&pem).ok().map(saturn_tls::Trust::SystemAnd);
-        found.with_context(|| format!("{} contains no PEM certificate", file.display()))
-    });
 
     let uses_session = secret_file.is_none() && user.is_none() && !matches!(cli.command, Command::Login(_));
     let session = || login::stored_token(address).filter(|_| uses_session);
@@ -281,27 +277,18 @@ fn credentials(cli: &Cli, profile: &Profile, address: &str) -> anyhow::Result<Cr
         user: user.zip(password),
         tenant: profile.tenant.clone(),
         headers: cli.header.iter().cloned().collect(),
-        trust: trust.transpose()?.unwrap_or_default(),
-        certificate: client_certificate(cli, profile)?,
+        tls: tls_files(cli, profile).load()?,
     })
 }
 
-/// Loads the client certificate. One on the command line never uses the key of the profile.
-fn client_certificate(cli: &Cli, profile: &Profile) -> anyhow::Result<Option<ClientCertificate>> {
-    let (chain_file, key_file) = match &cli.client_cert_file {
-        Some(file) => (Some(file), cli.client_key_file.as_ref()),
-        None => (
-            profile.client_cert_file.as_ref(),
-            cli.client_key_file.as_ref().or(profile.client_key_file.as_ref()),
-        ),
-    };
-
-    match (chain_file, key_file) {
-        (None, None) => Ok(None),
-        (None, Some(_)) => Err(UsageError("--client-key-file requires --client-cert-file".to_owned()).into()),
-        (Some(file), key_file) => {
-            Ok(Some(ClientCertificate { chain: read(file)?, key: read(key_file.unwrap_or(file))? }))
-        }
+/// A client certificate on the command line never uses the key of the profile.
+fn tls_files<'a>(cli: &'a Cli, profile: &'a Profile) -> TlsFiles<'a> {
+    let key_of_profile = profile.client_key_file.as_deref().filter(|_| cli.client_cert_file.is_none());
+    TlsFiles {
+        flag_prefix: "",
+        ca: cli.ca_file.as_deref().or(profile.ca_file.as_deref()),
+        client_cert: cli.client_cert_file.as_deref().or(profile.client_cert_file.as_deref()),
+        client_key: cli.client_key_file.as_deref().or(key_of_profile),
     }
 }
 
@@ -341,7 +328,7 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
     // Defer errors, because offline commands need no credentials: `certificate create` creates the file that
     // SATURN_CA_FILE names.
-    let connect = || credentials(&cli, &profile, address).and_then(|own| ApiClient::new(address, &own));
+    let connect = || credentials(&cli, &profile, address).and_then(|own| ApiClient::new(address, own));
     if let Command::Kubernetes(command) = &cli.command {
         return kubernetes::run(&connect, command).await;
     }

@@ -8,6 +8,7 @@ mod expand;
 mod sources;
 mod test;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -21,6 +22,7 @@ use crate::terminal::escape;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_error};
 use crate::time::{self, DefaultRange, RangeArgs};
+use crate::tls_files::TlsFiles;
 use expand::ExpandArgs;
 use sources::QuerySources;
 use test::TestArgs;
@@ -46,7 +48,7 @@ Examples:
   saturnctl promql diff --reference http://prometheus:9090 --last 1y
   saturnctl promql diff --reference http://prometheus:9090 \\
     --queries queries.json --ignore-label replica --last 1h")]
-    Diff(DiffArgs),
+    Diff(Box<DiffArgs>),
     /// Run test scripts in Prometheus's promqltest format. Needs no server.
     Test(TestArgs),
     /// Print a query with functions such as anomaly_score expanded to standard PromQL. Needs no server.
@@ -64,6 +66,15 @@ pub(crate) struct DiffArgs {
     /// Header to send to the reference server, such as 'X-Scope-OrgID: payments'. Repeatable.
     #[arg(long, value_name = "HEADER", value_parser = parse_header)]
     reference_header: Vec<(HeaderName, HeaderValue)>,
+    /// PEM file with the CA certificate of the servers at --reference and --test, if the system does not trust it.
+    #[arg(long, value_name = "FILE")]
+    reference_ca_file: Option<PathBuf>,
+    /// PEM file with a client certificate for the servers at --reference and --test.
+    #[arg(long, value_name = "FILE")]
+    reference_client_cert_file: Option<PathBuf>,
+    /// PEM file with the private key of that certificate, unless the same file has both.
+    #[arg(long, value_name = "FILE")]
+    reference_client_key_file: Option<PathBuf>,
     /// HTTP address of the server to test. Defaults to the node at --address, with your credentials.
     #[arg(long, value_name = "URL")]
     test: Option<String>,
@@ -104,8 +115,14 @@ pub(crate) async fn run(api: &ApiClient, command: &PromqlCommand, output: Output
 }
 
 async fn diff(api: &ApiClient, args: &DiffArgs, output: Output) -> anyhow::Result<Exit> {
-    let reference = ApiClient::foreign(&args.reference, &args.reference_header)?;
-    let other = args.test.as_ref().map(|address| ApiClient::foreign(address, &[])).transpose()?;
+    let tls = TlsFiles {
+        flag_prefix: "reference-",
+        ca: args.reference_ca_file.as_deref(),
+        client_cert: args.reference_client_cert_file.as_deref(),
+        client_key: args.reference_client_key_file.as_deref(),
+    };
+    let reference = tls.client(&args.reference, &args.reference_header)?;
+    let other = args.test.as_ref().map(|address| tls.client(address, &[])).transpose()?;
     let test = other.as_ref().unwrap_or(api);
     let (start, end) = args.range.bounds_ms(&DEFAULT_RANGE)?;
     let step = args.step.unwrap_or_else(|| default_step(start, end));

@@ -151,6 +151,40 @@ pub(super) fn saturnctl(node: &Node, args: &[&str]) -> Result<String> {
 }
 
 #[tokio::test]
+async fn other_servers_take_their_own_ca() -> Result<()> {
+    let node = Node::start("").await?;
+    let client = node.client(None)?;
+    eventually("the node is ready", LIMIT, async || {
+        Ok((status(client.get(node.url("/-/ready"))).await? == 200).then_some(()))
+    })
+    .await?;
+
+    let url = node.url("");
+    let authority = node.dir.join("ca.pem").display().to_string();
+    let queries = node.dir.join("queries.json");
+    std::fs::write(&queries, r#"[{"expr": "vector(1)"}]"#)?;
+    let run = |args: &[&str]| {
+        let mut command = Command::new(&node.cluster.binaries().saturnctl);
+        command.args(["--address", &url, "--ca-file", &authority]).args(args).output()
+    };
+    for (command, flag) in [
+        (&["import", "prometheus", &url, "--last=1m"][..], "--source-ca-file"),
+        (
+            &["promql", "diff", "--reference", &url, "--queries", &queries.display().to_string()],
+            "--reference-ca-file",
+        ),
+    ] {
+        let output = run(command)?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(!output.status.success() && text.contains(flag), "{text}");
+
+        let output = run(&[command, &[flag, &authority]].concat())?;
+        ensure!(output.status.success(), "{output:?}");
+    }
+    node.finish().await
+}
+
+#[tokio::test]
 async fn saturnctl_waits_for_a_slow_tls_handshake() -> Result<()> {
     let node = Node::start("").await?;
     let client = node.client(None)?;

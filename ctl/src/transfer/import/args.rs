@@ -9,6 +9,7 @@ use reqwest::header::{HeaderName, HeaderValue};
 use crate::api::{TenantArg, parse_header, parse_label};
 use crate::terminal::exit::UsageError;
 use crate::time::duration;
+use crate::tls_files::TlsFiles;
 use crate::transfer::selection::SampleSelection;
 
 #[derive(Subcommand)]
@@ -63,10 +64,30 @@ pub(crate) struct ServerImportArgs {
     /// Header to send to the source server, such as 'X-Scope-OrgID: payments'. Repeatable.
     #[arg(long, value_name = "HEADER", value_parser = parse_header)]
     pub(super) source_header: Vec<(HeaderName, HeaderValue)>,
+    /// PEM file with the CA certificate of the source server, if the system does not trust it.
+    #[arg(long, value_name = "FILE")]
+    source_ca_file: Option<PathBuf>,
+    /// PEM file with a client certificate for the source server.
+    #[arg(long, value_name = "FILE")]
+    source_client_cert_file: Option<PathBuf>,
+    /// PEM file with the private key of that certificate, unless the same file has both.
+    #[arg(long, value_name = "FILE")]
+    source_client_key_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) what: SampleSelection,
     #[command(flatten)]
     pub(super) job: JobArgs,
+}
+
+impl ServerImportArgs {
+    pub(super) fn source_tls(&self) -> TlsFiles<'_> {
+        TlsFiles {
+            flag_prefix: "source-",
+            ca: self.source_ca_file.as_deref(),
+            client_cert: self.source_client_cert_file.as_deref(),
+            client_key: self.source_client_key_file.as_deref(),
+        }
+    }
 }
 
 #[derive(Args)]

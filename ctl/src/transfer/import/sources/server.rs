@@ -17,7 +17,6 @@ pub(crate) use self::connection::Protocol;
 use self::day_reader::DayReader;
 use self::pieces::MetricSizes;
 use super::{Plan, Source};
-use crate::api::ApiClient;
 use crate::terminal::output::print_stderr;
 use crate::time::{now_ms, unix_seconds};
 use crate::transfer::http::{self, FIRST_CONTACT, retry};
@@ -54,7 +53,7 @@ impl<'a> Server<'a> {
     pub(crate) fn new(protocol: Protocol, args: &'a ServerImportArgs) -> anyhow::Result<Self> {
         let connection = Connection {
             protocol,
-            client: ApiClient::foreign(&args.url, &args.source_header)?,
+            client: args.source_tls().client(&args.url, &args.source_header)?,
             selectors: args.what.matchers()?,
             allows_partial: args.what.partial,
             retry_for: args.job.retry_for,
