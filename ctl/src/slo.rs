@@ -97,6 +97,7 @@ struct SloStatus {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SeriesStatus {
+    firing: Option<Vec<String>>,
     labels: BTreeMap<String, String>,
     attainment: Option<f64>,
     budget_remaining: Option<f64>,
@@ -139,22 +140,24 @@ fn read(SloFiles { files, pyrra }: &SloFiles) -> anyhow::Result<Vec<Slo>> {
     Ok(slos.into_iter().map(|(_, slo)| slo).collect())
 }
 
+/// The state of a series of an SLO whose alerts of these severities fire.
+fn state(slo: &SloStatus, firing: &[String]) -> String {
+    match slo.backfilled {
+        _ if slo.error.is_some() => "error".to_owned(),
+        _ if slo.state == "invalid_data" => "invalid data".to_owned(),
+        _ if !firing.is_empty() && slo.state != "no_data" => format!("firing: {}", firing.join(", ")),
+        Some(done) if done < 1.0 => format!("backfilling, {:.0}%", done * 100.0),
+        _ if slo.series.is_empty() => "no events".to_owned(),
+        _ if slo.state == "no_data" => "no data".to_owned(),
+        _ => "ok".to_owned(),
+    }
+}
+
 fn describe(slos: &[SloStatus]) -> String {
     let number = |value: Option<f64>, format: fn(f64) -> String| value.map_or_else(|| "-".to_owned(), format);
     let (mut rows, mut errors) = (Vec::new(), String::new());
     for slo in slos {
         let id = format!("{}/{}", slo.service, slo.name);
-        let state = match slo.backfilled {
-            _ if slo.error.is_some() => "error".to_owned(),
-            _ if slo.state == "invalid_data" => "invalid data".to_owned(),
-            _ if !slo.firing.is_empty() && slo.state != "no_data" => {
-                format!("firing: {}", slo.firing.join(", "))
-            }
-            Some(done) if done < 1.0 => format!("backfilling, {:.0}%", done * 100.0),
-            _ if slo.series.is_empty() => "no events".to_owned(),
-            _ if slo.state == "no_data" => "no data".to_owned(),
-            _ => "ok".to_owned(),
-        };
         let none = [SeriesStatus::default()];
         for series in if slo.series.is_empty() { &none[..] } else { &slo.series } {
             let labels =
@@ -166,7 +169,7 @@ fn describe(slos: &[SloStatus]) -> String {
                 number(series.attainment, |ratio| format!("{:.3}%", ratio * 100.0)),
                 number(series.budget_remaining, |ratio| format!("{:.1}%", ratio * 100.0)),
                 number(series.burn_rate, |rate| format!("{rate:.1}")),
-                state.clone(),
+                state(slo, series.firing.as_ref().unwrap_or(&slo.firing)),
             ]);
         }
         if slo.state == "invalid_data" {

@@ -193,3 +193,43 @@ async fn an_outage_fires_the_alert_and_only_the_slo_changes_its_rules() -> Resul
     endpoint.delete("/api/v1/slos/web/errors").await?.check(404, "not found")?;
     cluster.finish().await
 }
+
+#[tokio::test]
+async fn a_past_period_is_computed_and_only_the_failing_route_fires() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let endpoint = cluster.endpoint(0, "anonymous");
+    let now = now_ms() / 1000 * 1000;
+
+    // Each route has one request a minute. One route always fails, and the other did from 90 to 80 minutes ago.
+    let failed = |route, minute: i64| if route == "bad" { minute + 180 } else { (minute + 90).clamp(0, 10) };
+    for route in ["bad", "good"] {
+        let counter = |code, value: &dyn Fn(i64) -> i64| {
+            let samples =
+                Vec::from_iter((-180..5).map(|minute| (now + minute * 60_000, value(minute) as f64)));
+            Series::new(&[("__name__", "requests_total"), ("route", route), ("code", code)], &samples)
+        };
+        let errors = counter("500", &|minute| failed(route, minute));
+        let others = counter("200", &|minute| minute + 180 - failed(route, minute));
+        endpoint.write(&[errors, others]).await?.check(204, "")?;
+    }
+    let sloth =
+        SLOTH.split("  - name: native").next().unwrap_or_default().replace("sum(", "sum by (route) (");
+    let file = cluster.dir().join("slo.yml");
+    std::fs::write(&file, format!("{sloth}    period: 1h\n    interval: 5s\n"))?;
+    cluster.saturnctl(0, &["slo", "load", &file.display().to_string()])?;
+    backfilled(&endpoint, 1).await?;
+
+    let time = (now / 1000 - 40 * 60).to_string();
+    let past = endpoint.get("/api/v1/slos", &[("time", &time)]).await?;
+    let past: Value = serde_json::from_str(&past.text)?;
+    let attainment = past["data"]["slos"][0]["series"][1]["attainment"].as_f64().context("no attainment")?;
+    ensure!((attainment - 5.0 / 6.0).abs() < 0.01, "{past}");
+
+    let listed = eventually("the alert fires", LIMIT, async || {
+        Ok(Some(cluster.saturnctl(0, &["slo", "ls"])?).filter(|listed| listed.contains("firing")))
+    })
+    .await?;
+    let firing = Vec::from_iter(listed.lines().filter(|row| row.contains("firing: page")));
+    ensure!(listed.contains("good") && matches!(firing[..], [row] if row.contains("bad")), "{listed}");
+    cluster.finish().await
+}

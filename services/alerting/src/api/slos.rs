@@ -9,7 +9,7 @@ use futures::StreamExt as _;
 use saturn_api::{
     ApiError, Caller, Charge, Params, Precondition, Resource, Tenant, TextBody, Warnings, success_of,
 };
-use saturn_model::{METRIC_NAME, TenantId, TimestampMs, work};
+use saturn_model::{Labels, METRIC_NAME, TenantId, TimestampMs, work};
 use saturn_promql::{SampleValue, Value};
 use saturn_ruler::rules::{RuleHealth, RuleQueryResult};
 use saturn_ruler::slo::{Measurement, SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
@@ -57,7 +57,7 @@ struct SloStatus {
     period_start: Option<i64>,
     interval_seconds: i64,
     state: SloState,
-    /// Whether the SLI is evaluated over each window, because its intervals do not add up.
+    /// Whether the SLI is evaluated over each window, because its intervals do not add up or were not recorded.
     reads_whole_windows: bool,
     /// One entry for each series of the SLI that had events in the period.
     series: Vec<SeriesStatus>,
@@ -100,6 +100,8 @@ struct SeriesStatus {
     budget_remaining: f64,
     /// `None` without events in the window.
     burn_rate: Option<f64>,
+    /// The values of `sloth_severity` of its own firing alerts.
+    firing: Vec<String>,
 }
 
 /// The SLO in a path, which may also contain the tenant.
@@ -197,34 +199,70 @@ impl Alerting {
         Ok(Measured { period, recent, has_no_data: !absent.is_empty(), is_invalid: !invalid.is_empty() })
     }
 
+    /// The measurement for the period up to a time. The history reaches back only one period from when the SLO was stored.
+    async fn measurement_at<'a>(
+        &self,
+        reader: (&TenantId, &Caller),
+        (slo, report): (&'a Slo, Option<&GroupReport>),
+        time: TimestampMs,
+    ) -> Measurement<'a> {
+        let measurement = work::unmetered(|| slo.measurement());
+        let start_ms = slo.period_start_ms(time.0);
+        let history = report.and_then(|report| report.history.as_ref());
+        if history.is_some_and(|history| history.start.0 <= start_ms && history.end.0 <= start_ms) {
+            return measurement;
+        }
+
+        // Earlier versions of the SLO may have recorded the period.
+        let is_backfilled = history.is_none_or(|history| history.end <= history.start);
+        let first_step = TimestampMs(start_ms + slo.interval_ms());
+        let recorded = self.slo_values(reader, &measurement.recorded_events_query(), first_step).await;
+        if is_backfilled && recorded.is_ok_and(|series| !series.is_empty()) {
+            return measurement;
+        }
+        work::unmetered(|| measurement.without_events())
+    }
+
+    /// The state now, or at a time.
     async fn slo_status(
         &self,
         reader: (&TenantId, &Caller),
         (slo, report): (&Slo, Option<&GroupReport>),
-        time: TimestampMs,
+        time: Option<TimestampMs>,
     ) -> SloStatus {
-        let measurement = work::unmetered(|| slo.measurement());
+        let measurement = match time {
+            Some(time) => self.measurement_at(reader, (slo, report), time).await,
+            None => work::unmetered(|| slo.measurement()),
+        };
+        let time = time.unwrap_or_else(|| self.now());
         let measured = self.measure_slo(reader, &measurement, time).await;
         let query_error = measured.as_ref().err().cloned();
         let Measured { period, recent, has_no_data, is_invalid } = measured.unwrap_or_default();
 
-        // Requests in flight can make a valid ratio slightly negative.
-        let floor = if is_invalid { f64::NEG_INFINITY } else { 0.0 };
-        let series = period.into_iter().map(|(labels, ratio)| SeriesStatus {
-            attainment: 1.0 - ratio.max(floor),
-            budget_remaining: 1.0 - ratio.max(floor) / slo.error_budget(),
-            burn_rate: recent.get(&labels).map(|ratio| ratio.max(floor) / slo.error_budget()),
-            labels,
-        });
-        let (rules, history) = (
-            report.map_or(&[][..], |report| &report.state.rules),
-            report.and_then(|report| report.history.as_ref()),
-        );
+        let rules = report.map_or(&[][..], |report| &report.state.rules);
+        let history = report.and_then(|report| report.history.as_ref());
         let alerts =
             rules.iter().flat_map(|rule| rule.alerts.values()).filter(|alert| alert.state.is_firing());
-        let mut firing: Vec<String> =
-            alerts.filter_map(|alert| Some(alert.labels.get("sloth_severity")?.to_owned())).collect();
-        firing.dedup();
+        let alerts = Vec::from_iter(alerts.map(|alert| &alert.labels));
+        let firing = severities(alerts.iter().copied());
+
+        // An alert about missing data, or one that overrides a label of the SLI, counts for all series.
+        let of_all = Vec::from_iter(
+            alerts.iter().filter(|alert| !period.keys().any(|own| is_about(alert, own))).copied(),
+        );
+        // Requests in flight can make a valid ratio slightly negative.
+        let floor = if is_invalid { f64::NEG_INFINITY } else { 0.0 };
+        let series = period.iter().map(|(labels, ratio)| {
+            let own = alerts.iter().filter(|alert| is_about(alert, labels));
+            SeriesStatus {
+                labels: labels.clone(),
+                attainment: 1.0 - ratio.max(floor),
+                budget_remaining: 1.0 - ratio.max(floor) / slo.error_budget(),
+                burn_rate: recent.get(labels).map(|ratio| ratio.max(floor) / slo.error_budget()),
+                firing: severities(own.chain(&of_all).copied()),
+            }
+        });
+
         let rule_error = rules.iter().find_map(|rule| match &rule.health {
             RuleHealth::Failed(reason) => Some(reason.clone()),
             _ => None,
@@ -265,6 +303,17 @@ impl Alerting {
     }
 }
 
+/// Whether an alert has all labels of a series of the SLI.
+fn is_about(alert: &Labels, series: &LabelMap) -> bool {
+    series.iter().all(|(name, value)| alert.get(name) == Some(value))
+}
+
+/// The distinct severities of alerts.
+fn severities<'a>(alerts: impl Iterator<Item = &'a Labels>) -> Vec<String> {
+    let distinct = BTreeSet::from_iter(alerts.filter_map(|alert| alert.get("sloth_severity")));
+    distinct.into_iter().map(str::to_owned).collect()
+}
+
 /// `GET /api/v1/slos`: the state of all SLOs, or of those with this `service` and `name`, now or at `time`.
 pub(super) async fn list(
     State(alerting): State<Arc<Alerting>>,
@@ -289,7 +338,6 @@ pub(super) async fn list(
     }
     params.check_complete(&missing)?;
 
-    let time = time.unwrap_or_else(|| alerting.now());
     let statuses: Vec<_> = slos
         .iter()
         .map(|slo| alerting.slo_status((&tenant.id, &caller), (slo, reports.get(&*slo.id()).copied()), time))

@@ -288,6 +288,11 @@ impl Slo {
         self.spec.calendar.as_ref()
     }
 
+    /// The beginning of the period up to a time.
+    pub fn period_start_ms(&self, time_ms: i64) -> i64 {
+        self.calendar().map_or_else(|| time_ms - self.period_ms(), |calendar| calendar.start_ms(time_ms))
+    }
+
     /// The age up to which events can be part of the period.
     pub fn history_ms(&self) -> i64 {
         self.calendar().map_or(self.period_ms(), Calendar::longest_ms)

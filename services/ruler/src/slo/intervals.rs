@@ -7,10 +7,8 @@ use saturn_promql::ast::{
 use saturn_promql::{FunctionId, format_duration, parse};
 
 use super::definition::{Events, Indicator};
-use super::query::{IndicatorQuery, WINDOW};
+use super::query::{IndicatorQuery, WINDOW_MS};
 
-/// Stands for the window while a query is analyzed. No query has this range by chance.
-const WINDOW_MS: i64 = 7_654_321;
 /// Keeps the terms of a sum apart until they are added.
 const TERM_LABEL: &str = "sloth_term";
 /// A query with more additions and subtractions is evaluated over the window.
@@ -40,15 +38,20 @@ impl Method {
     pub(super) fn of(sli: &Indicator) -> Self {
         match (&sli.events, &sli.raw) {
             (Some(Events { error_query, total_query }), _) => {
+                let error_query = error_query.with_numeric_bounds();
+                let total_query = total_query.with_numeric_bounds();
                 let parsed = error_query.parse(WINDOW_MS).ok().zip(total_query.parse(WINDOW_MS).ok());
                 let is_absence_zero = !parsed.as_ref().is_some_and(|(errors, _)| needs_subtrahend(errors));
-                let total = Some(total_query.clone());
                 let split = parsed.and_then(|(errors, total)| events(errors, total));
-                split.unwrap_or_else(|| Self::Windows { errors: error_query.clone(), total, is_absence_zero })
+                split.unwrap_or(Self::Windows {
+                    errors: error_query,
+                    total: Some(total_query),
+                    is_absence_zero,
+                })
             }
-            (None, raw) => {
-                of_ratio(raw.as_ref().map(|raw| raw.error_ratio_query.clone()).unwrap_or_default())
-            }
+            (None, raw) => of_ratio(
+                raw.as_ref().map(|raw| raw.error_ratio_query.with_numeric_bounds()).unwrap_or_default(),
+            ),
         }
     }
 }
@@ -80,9 +83,11 @@ fn events(mut errors: Expr, mut total: Expr) -> Option<Method> {
     good.iter_mut().for_each(keep_subtrahends);
     good.iter_mut().chain([&mut errors, &mut total]).try_for_each(fill_missing_terms)?;
 
-    let query =
-        |expr: Expr| IndicatorQuery::unchecked(expr.to_string().replace(&format_duration(WINDOW_MS), WINDOW));
-    Some(Method::Events { errors: query(errors), total: query(total), good: good.map(query) })
+    Some(Method::Events {
+        errors: IndicatorQuery::of_expr(&errors),
+        total: IndicatorQuery::of_expr(&total),
+        good: good.as_ref().map(IndicatorQuery::of_expr),
+    })
 }
 
 /// The way in which the result for a window follows from those for its intervals.

@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::definition::Slo;
 use super::intervals::Method;
-use super::query::{Increases, IndicatorQuery};
+use super::query::{Increases, IndicatorQuery, WINDOW};
 
 pub(super) const ERRORS: &str = "slo:sli_errors:rate";
 pub(super) const TOTAL: &str = "slo:sli_events:rate";
@@ -65,6 +65,39 @@ impl Measurement<'_> {
         };
         queries.extend(good.map(|good| (GOOD, format!("group without () ({})", query(good)))));
         queries
+    }
+
+    /// The same measurement from the source metrics, for times at which no events were recorded.
+    pub fn without_events(self) -> Self {
+        let method = match &self.method {
+            Method::Events { errors, total, good: Some(good) } => {
+                let period = format_duration(self.slo.period_ms());
+                let all = total.operand();
+                let checked = format!("({} or 0 * {all}) and {}", errors.operand(), good.for_window(&period));
+                let errors = IndicatorQuery::unchecked(checked);
+                Method::Windows { errors, total: Some(total.clone()), is_absence_zero: false }
+            }
+            Method::Events { errors, total, good: None } => {
+                Method::Windows { errors: errors.clone(), total: Some(total.clone()), is_absence_zero: true }
+            }
+            Method::Slices(ratio) => {
+                let slice = ratio.for_interval(self.slo.interval_ms(), Increases::Anchored);
+                let interval = format_duration(self.slo.interval_ms());
+                let mean = format!("avg_over_time((({slice}) > -Inf)[{WINDOW}:{interval}])");
+                Method::Windows {
+                    errors: IndicatorQuery::unchecked(mean),
+                    total: None,
+                    is_absence_zero: false,
+                }
+            }
+            Method::Windows { .. } => return self,
+        };
+        Self { method, ..self }
+    }
+
+    /// A query that has a result if events were recorded for the interval that ends at its time.
+    pub fn recorded_events_query(&self) -> String {
+        format!("present_over_time({TOTAL}{}[{}])", self.selector, format_duration(self.slo.interval_ms()))
     }
 
     /// Whether the SLI is evaluated over each window, because its intervals do not add up.
@@ -128,10 +161,7 @@ impl Measurement<'_> {
 
     /// The query for the fraction of bad events in the period up to a time.
     pub fn period_ratio_query(&self, time_ms: i64) -> String {
-        let start_ms = self.slo.calendar().map(|calendar| calendar.start_ms(time_ms));
-        self.error_ratio_query(&format_duration(
-            start_ms.map_or(self.slo.period_ms(), |start_ms| time_ms - start_ms),
-        ))
+        self.error_ratio_query(&format_duration(time_ms - self.slo.period_start_ms(time_ms)))
     }
 
     /// A query that has a result if the SLI has had none recently.

@@ -202,8 +202,7 @@ impl Latency {
     fn queries(&self) -> Queries<'_> {
         let rate = |metric: &Metric| metric.metric.sum("rate", self.grouping.as_deref());
         let total = rate(&self.total);
-        // Without its bucket, an SLO must not look perfect.
-        let errors = format!("{total} - ({} or 0 * {total})", rate(&self.success));
+        let errors = format!("{total} - {}", rate(&self.success));
         Queries { errors, total, events: &self.total.metric }
     }
 }
@@ -284,10 +283,13 @@ impl Object {
         let mut alert_labels = Texts::from_iter(events.fixed_labels());
         alert_labels.insert("slo".to_owned(), metadata.name.as_str().to_owned());
         let events = Events { error_query: errors.try_into()?, total_query: total.try_into()? };
-        let alerting = spec
+        let mut alerting = spec
             .alerting
             .unwrap_or_default()
             .into_alerting(alert_labels, propagated(metadata.annotations))?;
+        // Pyrra's alert for absent metrics also covers the bucket.
+        alerting.invalid_data_alert =
+            alerting.no_data_alert.clone().filter(|_| spec.indicator.latency.is_some());
 
         let service = metadata.namespace.map_or_else(|| Name::try_from("default".to_owned()), Ok)?;
         let spec = SloSpec {

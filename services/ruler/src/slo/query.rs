@@ -1,14 +1,19 @@
 //! The queries of an SLI, in which `{{.window}}` stands for a range.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use regex::Regex;
+use saturn_formats::prometheus::exposition::format_bound;
+use saturn_model::{MatchOp, Matcher};
 use saturn_promql::ast::{DurationSetting, Expr, ExprKind, Extension, ValueType};
 use saturn_promql::{FunctionId, format_duration, parse};
 use serde::{Deserialize, Serialize};
 
 /// The window with which a query is validated.
 const MINUTE_MS: i64 = 60_000;
+/// Stands for the window while a query is analyzed. No query has this range by chance.
+pub(super) const WINDOW_MS: i64 = 7_654_321;
 pub(super) const WINDOW: &str = "{{.window}}";
 static WINDOW_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\{\{-?\s*\.window\s*-?\}\}").expect("a valid pattern"));
@@ -46,6 +51,17 @@ impl IndicatorQuery {
     /// A query that is derived from a valid one.
     pub(super) fn unchecked(text: String) -> Self {
         Self(text)
+    }
+
+    /// Reverses [`IndicatorQuery::parse`] with [`WINDOW_MS`].
+    pub(super) fn of_expr(expr: &Expr) -> Self {
+        Self(expr.to_string().replace(&format_duration(WINDOW_MS), WINDOW))
+    }
+
+    /// The query that matches `le` and `quantile` as numbers, because clients spell the same bound as `1` or `1.0`.
+    pub(super) fn with_numeric_bounds(&self) -> Self {
+        let Ok(mut expr) = self.parse(WINDOW_MS) else { return self.clone() };
+        if match_bounds_as_numbers(&mut expr) { Self::of_expr(&expr) } else { self.clone() }
     }
 
     pub(super) fn parse(&self, window_ms: i64) -> Result<Expr, String> {
@@ -112,6 +128,39 @@ impl IndicatorQuery {
         }
         .try_into()
     }
+}
+
+/// Returns whether it has changed a matcher.
+fn match_bounds_as_numbers(expr: &mut Expr) -> bool {
+    let matchers = match &mut expr.kind {
+        ExprKind::VectorSelector(selector) => &mut selector.matchers[..],
+        ExprKind::MatrixSelector(matrix) => &mut matrix.selector.matchers[..],
+        _ => &mut [],
+    };
+    let mut has_changed = false;
+    for matcher in matchers {
+        if let Some(numeric) = with_all_spellings(matcher) {
+            *matcher = numeric;
+            has_changed = true;
+        }
+    }
+    for child in expr.children_mut() {
+        has_changed |= match_bounds_as_numbers(child);
+    }
+    has_changed
+}
+
+/// `None` unless the matcher names a bound that has several spellings.
+fn with_all_spellings(matcher: &Matcher) -> Option<Matcher> {
+    let op = match (matcher.name(), matcher.op()) {
+        ("le" | "quantile", MatchOp::Equal) => MatchOp::Regex,
+        ("le" | "quantile", MatchOp::NotEqual) => MatchOp::NotRegex,
+        _ => return None,
+    };
+    let bound = matcher.value().parse().ok().filter(|bound: &f64| bound.is_finite())?;
+    let spellings = BTreeSet::from([matcher.value().to_owned(), bound.to_string(), format_bound(bound)]);
+    let pattern = Vec::from_iter(spellings.iter().map(|text| regex::escape(text))).join("|");
+    Matcher::new(matcher.name(), op, &pattern).ok().filter(|_| spellings.len() > 1)
 }
 
 /// Adds `anchored` to the ranges of `rate`, `increase` and `delta` that have this length.

@@ -115,22 +115,26 @@ fn each_indicator_of_pyrra_gives_its_error_ratio() {
         ("bad{job=\"j\"}", "0+1x10".to_owned()),
         ("all{job=\"j\"}", "0+4x10".to_owned()),
         ("fast{le=\"1\"}", "0+2x10".to_owned()),
+        ("fast{le=\"3.0\"}", "0+3x10".to_owned()),
         ("probe{at=\"a\"}", "1x10".to_owned()),
         ("probe{at=\"b\"}", "0x10".to_owned()),
         ("h", "{{schema:0 count:0 buckets:[0 0]}}+{{schema:0 count:5 buckets:[4 1]}}x10".to_owned()),
     ];
     for (indicator, ratio) in [
-        (PYRRA_RATIO, 0.25),
-        ("{latency: {success: {metric: 'fast{le=\"1\"}'}, total: {metric: all}}}", 0.5),
-        ("{latency: {success: {metric: 'fast{le=\"2\"}'}, total: {metric: all}}}", 1.0),
-        ("{latencyNative: {total: {metric: h}, latency: 1s}}", 0.2),
-        ("{bool_gauge: {metric: probe}}", 0.5),
+        (PYRRA_RATIO, Some(0.25)),
+        ("{latency: {success: {metric: 'fast{le=\"1\"}'}, total: {metric: all}}}", Some(0.5)),
+        ("{latency: {success: {metric: 'fast{le=\"1.0\"}'}, total: {metric: all}}}", Some(0.5)),
+        ("{latency: {success: {metric: 'fast{le=\"3\"}'}, total: {metric: all}}}", Some(0.25)),
+        ("{latency: {success: {metric: 'fast{le=\"2\"}'}, total: {metric: all}}}", None),
+        ("{latencyNative: {total: {metric: h}, latency: 1s}}", Some(0.2)),
+        ("{bool_gauge: {metric: probe}}", Some(0.5)),
     ] {
         let slo = parse_slos(&pyrra(indicator, "")).expect(indicator).remove(0);
         assert_eq!((slo.id().as_str(), slo.objective(), slo.period_ms()), ("web/x", 0.995, 14 * 86_400_000));
         assert_eq!(parse_slos(&slo.to_yaml()).expect(indicator), std::slice::from_ref(&slo));
 
-        let checks = check("slo:sli_error:ratio_rate5m{team=\"a\", role=\"\"}", 10, Some(ratio));
+        let checks = check("slo:sli_error:ratio_rate5m{team=\"a\", role=\"\"}", 10, ratio)
+            + &check(&slo.measurement().without_events().error_ratio_query("5m"), 10, ratio);
         assert_eq!(failures(&slo, "1m", &input, &checks), "", "{indicator}");
     }
 }
