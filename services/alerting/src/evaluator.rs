@@ -14,6 +14,7 @@ mod early;
 mod failover;
 mod handover;
 mod pace;
+pub(crate) mod past_queries;
 pub(crate) mod quarantine;
 mod recompute;
 mod recovery;

@@ -44,7 +44,7 @@ pub use api::{
     AlertsResponse, ApiAlert, ApiAlertingFields, ApiRule, ApiRuleGroup, EvaluationTiming, GroupView,
     InvalidParameter, RuleType, RulesFilter, RulesResponse, Seconds, alerts_response, rules_response,
 };
-pub use backfill::backfill_order;
+pub use backfill::{BackfillPart, backfill_order};
 pub use catch_up::{metrics_of, split_by_timestamp};
 pub use early::EarlyAlerts;
 pub use entries::GroupStateEntry;

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::{ArgGroup, Args};
 use reqwest::Method;
+use saturn_ruler::aggregation::AGGREGATION_NAMESPACE;
 use saturn_ruler::rules::{backfill_order, parse_rule_file};
+use saturn_ruler::slo::SLO_NAMESPACE;
 use serde::{Deserialize, Serialize};
 
 use super::live::{as_rule_file, path};
@@ -43,6 +45,12 @@ struct BackfillStep {
     next: Option<f64>,
 }
 
+/// One rule by its position, or all rules of a group.
+struct Part {
+    group: String,
+    rule: Option<usize>,
+}
+
 /// The totals of one group.
 #[derive(Serialize)]
 struct BackfilledGroup {
@@ -54,13 +62,18 @@ struct BackfilledGroup {
 
 pub(super) async fn run(api: &ApiClient, args: &BackfillArgs, output: Output) -> anyhow::Result<Exit> {
     let (start, end) = args.range.bounds_ms(&DefaultRange::LAST_HOUR)?;
-    let names = match &args.group {
-        Some(name) => vec![name.clone()],
-        None => recording_groups(api, args).await?,
+    let parts = match &args.group {
+        Some(name) => vec![Part { group: name.clone(), rule: None }],
+        None => ordered_parts(api, args).await?,
     };
-    let mut done = Vec::new();
-    for name in names {
-        done.push(backfill_group(api, args, name, start..=end).await?);
+
+    let mut done: Vec<BackfilledGroup> = Vec::new();
+    for part in parts {
+        let totals = backfill_part(api, args, part, start..=end).await?;
+        match done.iter_mut().find(|earlier| earlier.group == totals.group) {
+            Some(earlier) => earlier.samples += totals.samples,
+            None => done.push(totals),
+        }
     }
     output.print(&done, |done| {
         let line = |BackfilledGroup { namespace, group, evaluations, samples }: &BackfilledGroup| {
@@ -75,8 +88,8 @@ pub(super) async fn run(api: &ApiClient, args: &BackfillArgs, output: Output) ->
     Ok(Exit::Success)
 }
 
-/// The namespace's groups with recording rules, in the order of their dependencies.
-async fn recording_groups(api: &ApiClient, args: &BackfillArgs) -> anyhow::Result<Vec<String>> {
+/// The namespace's recording rules, in the order of their dependencies.
+async fn ordered_parts(api: &ApiClient, args: &BackfillArgs) -> anyhow::Result<Vec<Part>> {
     let text = api
         .request_plain((Method::GET, &path(&args.namespace, None)?), args.tenant.name(), String::new())
         .await?;
@@ -84,13 +97,20 @@ async fn recording_groups(api: &ApiClient, args: &BackfillArgs) -> anyhow::Resul
         .map_err(|errors| anyhow!("cannot read the stored rules: {errors:?}"))?;
     file.groups.retain(|group| group.recording_rules().next().is_some());
     ensure!(!file.groups.is_empty(), "namespace {} has no recording rules", args.namespace);
-    Ok(backfill_order(file.groups).into_iter().map(|group| group.name).collect())
+
+    // Generated groups are recomputed when their input changes, so they need no order.
+    if [AGGREGATION_NAMESPACE, SLO_NAMESPACE].contains(&args.namespace.as_str()) {
+        return Ok(file.groups.into_iter().map(|group| Part { group: group.name, rule: None }).collect());
+    }
+    let ordered = backfill_order(&file.groups)
+        .map_err(|cycle| anyhow!("{cycle}: move them into one group, or backfill one group at a time"))?;
+    Ok(ordered.into_iter().map(|part| Part { group: part.group.name.clone(), rule: part.rule }).collect())
 }
 
-async fn backfill_group(
+async fn backfill_part(
     api: &ApiClient,
     args: &BackfillArgs,
-    group: String,
+    Part { group, rule }: Part,
     range: RangeInclusive<i64>,
 ) -> anyhow::Result<BackfilledGroup> {
     let (name, mut progress) = (format!("{}/{group}", args.namespace), Progress::start());
@@ -104,12 +124,13 @@ async fn backfill_group(
             all,
             &format!("{name}: at {}, {}", rfc3339(start), pluralize(totals.samples, "sample")),
         );
-        let form = [
+        let mut form = vec![
             ("namespace", totals.namespace.clone()),
             ("group", totals.group.clone()),
             ("start", unix_seconds(start)),
             ("end", unix_seconds(*range.end())),
         ];
+        form.extend(rule.map(|position| ("rule", position.to_string())));
         let response = match api.query("/api/v1/alerting/backfill", args.tenant.name(), &form).await {
             Err(error)
                 if error.downcast_ref().is_some_and(ApiError::is_temporary)

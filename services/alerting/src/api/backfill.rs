@@ -9,11 +9,12 @@ use saturn_api::{ApiError, Caller, Charge, Params, Resource, Tenant, Warnings, s
 use saturn_cluster::Reply;
 use saturn_model::TimestampMs;
 use saturn_ruler::recompute::Plan;
-use saturn_ruler::rules::Schedule;
+use saturn_ruler::rules::{BackfillPart, Rule, RuleGroup, Schedule};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::evaluator::backfill::{PastQueries, Priority, next_batch_size};
+use crate::evaluator::backfill::{Backfill, Replacing};
+use crate::evaluator::past_queries::{PastQueries, Priority, next_batch_size};
 use crate::rpc::{AlertingRequest, SERVICE};
 use crate::service::Alerting;
 use crate::stored::StoredGroup;
@@ -30,19 +31,18 @@ pub(super) struct BackfillProgress {
     next: Option<f64>,
 }
 
-struct Backfill<'a> {
-    past: PastQueries<'a>,
+struct GroupBackfill<'a> {
+    backfill: Backfill<'a>,
     stored: &'a StoredGroup,
-    /// Whether the group's evaluator does the work, so that it can replace samples and continue totals.
-    is_recomputed: bool,
-    step_ms: i64,
+    /// Whether the group is that of an SLO or an aggregate. Its evaluator does the work, so that it can continue totals.
+    is_generated: bool,
 }
 
-impl Backfill<'_> {
+impl GroupBackfill<'_> {
     /// Returns the number of samples of each rule.
     async fn evaluate(&self, first: TimestampMs, last: TimestampMs) -> Result<Vec<usize>, ApiError> {
-        if self.is_recomputed {
-            let serving = self.past.context.client.state.serving()?;
+        if self.is_generated {
+            let serving = self.backfill.past.context.client.state.serving()?;
             let name = self.stored.name.clone();
             let shard = name.shard(serving.initial_shard_count(&name.tenant));
             let request =
@@ -52,8 +52,24 @@ impl Backfill<'_> {
                 return Ok(samples);
             }
         }
-        self.past.backfill(first..=last, self.step_ms).await
+        self.backfill.run(first..=last).await
     }
+}
+
+/// The recording rules of a group that the parameter `rule` selects.
+fn selected_rules<'a>(
+    group: &'a RuleGroup,
+    params: &Params,
+    is_divisible: bool,
+) -> Result<Vec<&'a Rule>, ApiError> {
+    let invalid = || ApiError::parameter("rule", "expected the position of a recording rule, from 0");
+    let rule = params.get("rule").map(str::parse).transpose().map_err(|_| invalid())?;
+    if rule.is_some() && !is_divisible {
+        return Err(ApiError::parameter("rule", "the rules of this group can only be backfilled together"));
+    }
+
+    let rules = Vec::from_iter(BackfillPart { group, rule }.rules());
+    if rules.is_empty() { Err(invalid()) } else { Ok(rules) }
 }
 
 /// `POST /api/v1/alerting/backfill`
@@ -69,10 +85,12 @@ pub(super) async fn backfill(
     if !(0..=end.0).contains(&start.0) || start > alerting.now() {
         return Err(ApiError::parameter("start", "must be in the past, after 1970 and before end"));
     }
-    let mut groups = alerting.stored_groups(&tenant.id, ReadConsistency::Leader).await?.into_iter();
-    let (stored, group) = groups
-        .find(|(stored, group)| stored.name.namespace == namespace && group.name == name)
+    let mut others = alerting.stored_groups(&tenant.id, ReadConsistency::Leader).await?;
+    let position = others
+        .iter()
+        .position(|(stored, group)| stored.name.namespace == namespace && group.name == name)
         .ok_or_else(|| ApiError::not_found(format!("group {name} not found in namespace {namespace}")))?;
+    let (stored, group) = others.swap_remove(position);
     if group.recording_rules().next().is_none() {
         return Err(ApiError::bad_data(format!("group {name} has no recording rules")));
     }
@@ -81,7 +99,7 @@ pub(super) async fn backfill(
             "group {name} is in shadow mode, and records nothing: run `saturnctl rules activate` first"
         )));
     }
-    // An ordinary backfill cannot correct a value from incomplete input later.
+    // Nothing corrects a value from incomplete input later.
     let (context, now) = (&alerting.evaluation, alerting.now());
     let end = end.min(TimestampMs(now.0 - context.wait_ms(&tenant.id, &group)));
     if context
@@ -105,9 +123,19 @@ pub(super) async fn backfill(
         priority: Priority::User(Some(&caller)),
         bytes_max: tenant.limits.work_memory_max,
     };
-    let is_recomputed = plan.is_some();
-    let backfill = Backfill { past, stored: &stored, is_recomputed, step_ms };
-    let by_range = is_recomputed || group.can_backfill_by_range();
+    let is_generated = plan.is_some() && !group.is_recomputed;
+    let by_range = is_generated || group.can_backfill_by_range();
+    let rules = selected_rules(&group, &params, by_range && !is_generated)?;
+    let recorded_by_others = others.iter().flat_map(|(_, other)| other.recording_rules());
+    let replacing = (!is_generated).then(|| Replacing {
+        shared_metrics: recorded_by_others.map(|rule| rule.name.as_str()).collect(),
+        with_feedback: group.rules_with_feedback(),
+    });
+    let backfill = GroupBackfill {
+        backfill: Backfill { past, rules, interval_ms: step_ms, replacing },
+        stored: &stored,
+        is_generated,
+    };
     let [queries, writes] =
         [Resource::Queries, Resource::Samples].map(|resource| Charge::new(&tenant, &caller, resource));
     let (mut next, began) = (schedule.next_after(TimestampMs(start.0 - 1)), Instant::now());

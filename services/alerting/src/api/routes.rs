@@ -205,6 +205,7 @@ fn rule_operations() -> AlertingRoutes {
     .parameters(&[
         NAMESPACE.required(),
         GROUP.required(),
+        count("rule", "The position of one rule in the group, from 0. Default: all recording rules."),
         time("start", "The start of the time range, or the `next` of the previous response.").required(),
         time("end", "Its end.").required(),
     ])

@@ -1,134 +1,139 @@
-//! Evaluates a group's recording rules over a past range. It uses the group's own evaluation times, so it can be
-//! repeated.
+//! Writes the results of a group's recording rules for a past range. It uses the group's own evaluation times and writes only
+//! what differs from the stored series, so it can be repeated.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use saturn_api::{ApiError, Caller};
-use saturn_model::{SeriesColumns, TenantId, TimestampMs};
-use saturn_promql::{Value, VectorSample};
-use saturn_query_frontend::{CacheMode, QueryTime};
-use saturn_ruler::recompute::Steps;
-use saturn_ruler::rules::{Rule, RuleGroup, RuleQueryResult, split_by_timestamp};
-use saturn_ruler::slo::Calendar;
+use saturn_api::ApiError;
+use saturn_model::{Labels, TimestampMs};
+use saturn_ruler::recompute::{Results, Revision, SeriesResults, Steps};
+use saturn_ruler::rules::Rule;
 
-use crate::evaluator::context::EvaluationContext;
-use crate::querier::RuleQuery;
+use super::past_queries::PastQueries;
 
-/// The size of a batch of evaluations adapts to about this many samples for its largest rule.
-const BATCH_SAMPLES: usize = 100_000;
-const BATCH_EVALUATIONS_MAX: usize = 2_000;
-
-/// The purpose of a query, which decides its place in the queue.
-#[derive(Clone, Copy)]
-pub(crate) enum Priority<'a> {
-    Evaluation,
-    /// A user waits for it. Another node may have received the request.
-    User(Option<&'a Caller>),
-    Background,
+/// The backfill of some rules of one group.
+pub(crate) struct Backfill<'a> {
+    pub(crate) past: PastQueries<'a>,
+    pub(crate) rules: Vec<&'a Rule>,
+    pub(crate) interval_ms: i64,
+    /// `None` if the results are only estimates. They are then added to the stored samples, and the larger value wins.
+    pub(crate) replacing: Option<Replacing<'a>>,
 }
 
-/// Runs the queries of a group for past steps.
-pub(crate) struct PastQueries<'a> {
-    pub(crate) context: &'a EvaluationContext,
-    pub(crate) tenant: &'a TenantId,
-    pub(crate) group: &'a RuleGroup,
-    pub(crate) calendar: Option<&'a Calendar>,
-    pub(crate) priority: Priority<'a>,
-    /// Maximum size of the result of a query.
-    pub(crate) bytes_max: usize,
+/// What a backfill must know to replace earlier results.
+pub(crate) struct Replacing<'a> {
+    /// The metrics that other groups record.
+    pub(crate) shared_metrics: BTreeSet<&'a str>,
+    /// The rules whose previous results the group reads. If there are any, a batch must have one step.
+    pub(crate) with_feedback: Vec<&'a Rule>,
 }
 
-/// The number of evaluations in the batch after one whose rules had these numbers of samples.
-pub(crate) fn next_batch_size(size: usize, samples: &[usize]) -> usize {
-    let fitting = size * BATCH_SAMPLES / samples.iter().copied().max().unwrap_or(0).max(1);
-    fitting.clamp(1, BATCH_EVALUATIONS_MAX.min(16 * size))
-}
+impl Backfill<'_> {
+    /// Evaluates the rules in order for a range of evaluation times. Returns the number of results of each.
+    pub(crate) async fn run(&self, times: RangeInclusive<TimestampMs>) -> Result<Vec<usize>, ApiError> {
+        let offset_ms = self.past.group.offset_ms().unwrap_or(0);
+        let steps = Steps {
+            first_ms: times.start().0 - offset_ms,
+            last_ms: times.end().0 - offset_ms,
+            interval_ms: self.interval_ms,
+        };
 
-impl PastQueries<'_> {
-    /// Evaluates the rules in order for a range of evaluation times, and adds their samples to the stored ones. Returns the
-    /// number of samples of each.
-    pub(crate) async fn backfill(
-        &self,
-        times: RangeInclusive<TimestampMs>,
-        interval_ms: i64,
-    ) -> Result<Vec<usize>, ApiError> {
-        let [start, end] = [times.start(), times.end()]
-            .map(|time| TimestampMs(time.0 - self.group.offset_ms().unwrap_or(0)));
-        let steps = Steps { first_ms: start.0, last_ms: end.0, interval_ms };
-        let before = Steps { first_ms: steps.previous_ms(), last_ms: steps.previous_ms(), interval_ms };
+        // The group must read the step before, not its own earlier result for this step.
+        for rule in self.replacing.iter().flat_map(|replacing| &replacing.with_feedback) {
+            let results = self.results(rule, steps).await?;
+            let mut revisions = self.stored(rule, steps, &results).await?;
+            revisions.values_mut().for_each(|revision| revision.clear(steps));
+            self.write(rule, revisions).await?;
+        }
 
         let mut counts = Vec::new();
-        for rule in self.group.recording_rules().collect::<Vec<_>>() {
-            let failed = |reason: String| ApiError::execution(format!("rule {}: {reason}", rule.name));
-            let mut results = split_by_timestamp(&self.run(rule, &rule.query, steps, None).await?);
-            results.append(&mut split_by_timestamp(&self.run(rule, &rule.query, before, None).await?));
-            let series =
-                self.group.backfilled_series(rule, results, start..=end, interval_ms).map_err(failed)?;
-            self.context.appender.append_series(self.tenant, &series).await.map_err(|error| {
-                if error.is_retryable() {
-                    ApiError::unavailable(error.to_string())
-                } else {
-                    failed(error.to_string())
-                }
-            })?;
-            counts
-                .push(series.iter().map(|series| series.values.len() + series.histograms.values.len()).sum());
+        for rule in &self.rules {
+            let results = self.results(rule, steps).await?;
+            let mut revisions = self.stored(rule, steps, &results).await?;
+            self.correct(rule, steps, &results, &mut revisions).await?;
+            self.write(rule, revisions).await?;
+            counts.push(results.values().map(|own| own.range(steps.first_ms..).count()).sum());
         }
         Ok(counts)
     }
 
-    /// Runs a query of a rule. A series can be in several parts of the result.
-    pub(super) async fn run(
-        &self,
-        rule: &Rule,
-        text: &str,
-        steps: Steps,
-        lookback_ms: Option<i64>,
-    ) -> Result<Vec<SeriesColumns>, ApiError> {
-        let Some(calendar) = self.calendar.filter(|calendar| calendar.is_in(text)) else {
-            return self.query(rule, text, steps, lookback_ms).await;
-        };
-
-        // Each step has another range.
-        let mut all = Vec::new();
-        for step_ms in steps.iter() {
-            let one = Steps { first_ms: step_ms, last_ms: step_ms, ..steps };
-            all.extend(self.query(rule, &calendar.query_at(text, step_ms), one, lookback_ms).await?);
+    /// Includes the step before, which shows the series that end at the first step.
+    async fn results(&self, rule: &Rule, steps: Steps) -> Result<Results, ApiError> {
+        let before = Steps { first_ms: steps.previous_ms(), last_ms: steps.previous_ms(), ..steps };
+        let mut results = Results::new();
+        for steps in [steps, before] {
+            self.past.add_results(rule, &rule.query, steps, None, &mut results).await?;
         }
-        Ok(all)
+        Ok(results)
     }
 
-    async fn query(
+    /// The series that have results, and all others of the metric if only this rule records it.
+    async fn stored(
         &self,
         rule: &Rule,
-        text: &str,
         steps: Steps,
-        lookback_ms: Option<i64>,
-    ) -> Result<Vec<SeriesColumns>, ApiError> {
-        let [start, end] = [steps.first_ms, steps.last_ms].map(TimestampMs);
-        let caller = if let Priority::User(caller) = self.priority { caller } else { None };
-        let query = RuleQuery {
-            lookback_ms,
-            caller,
-            is_background: caller.is_none() && !matches!(self.priority, Priority::Evaluation),
-            cache: CacheMode::Bypass,
-            ..RuleQuery::new(text, QueryTime::Range { start, end, step_ms: steps.interval_ms })
-                .of_group(self.group)
-        };
-        let added_bytes = self.group.added_bytes(rule);
-        let bytes = |series: &SeriesColumns| series.weight() * size_of::<VectorSample>() + 3 * added_bytes;
-        let reason = match self.context.querier.query(self.tenant, query).await {
-            RuleQueryResult::Complete(Value::Matrix(series))
-                if series.iter().map(bytes).sum::<usize>() <= self.bytes_max =>
-            {
-                return Ok(series);
+        results: &Results,
+    ) -> Result<BTreeMap<Labels, Revision>, ApiError> {
+        let mut revisions: BTreeMap<Labels, Revision> =
+            results.keys().map(|labels| (labels.clone(), Revision::new(labels.clone()))).collect();
+        let Some(replacing) = &self.replacing else { return Ok(revisions) };
+
+        let is_shared =
+            replacing.shared_metrics.contains(rule.name.as_str()) || self.past.group.shares_series(rule);
+        let series = Vec::from_iter(results.keys());
+        let times = (steps.previous_ms() - steps.interval_ms, steps.last_ms);
+        self.past.load(rule, times, is_shared.then_some(&series[..]), &mut revisions).await?;
+
+        revisions.retain(|labels, revision| results.contains_key(labels) || !revision.is_downsampled());
+        match revisions.iter().find(|(_, revision)| revision.is_downsampled()) {
+            Some((labels, _)) => Err(ApiError::execution(format!(
+                "rule {}: the earlier results of {labels} are downsampled, and cannot be replaced: delete them first, or \
+                 start later",
+                rule.name
+            ))),
+            None => Ok(revisions),
+        }
+    }
+
+    /// A stored value without a new result is wrong only if the input of its step has not expired.
+    async fn correct(
+        &self,
+        rule: &Rule,
+        steps: Steps,
+        results: &Results,
+        revisions: &mut BTreeMap<Labels, Revision>,
+    ) -> Result<(), ApiError> {
+        let none = SeriesResults::new();
+        let results_of = |labels: &Labels| results.get(labels).unwrap_or(&none);
+        let has_surplus = revisions.iter().any(|(labels, revision)| {
+            let own = results_of(labels);
+            steps.iter().any(|step_ms| !own.contains_key(&step_ms) && revision.value_at(step_ms).is_some())
+        });
+
+        let mut with_input = BTreeSet::new();
+        if has_surplus {
+            let found = self.past.run(rule, &rule.input_query(), steps, None).await?;
+            with_input.extend(found.into_iter().flat_map(|series| series.timestamps));
+        }
+        for (labels, revision) in revisions {
+            revision.correct(results_of(labels), steps, |step_ms| with_input.contains(&step_ms));
+        }
+        Ok(())
+    }
+
+    async fn write(&self, rule: &Rule, revisions: BTreeMap<Labels, Revision>) -> Result<(), ApiError> {
+        let changes = revisions.into_values().map(Revision::into_changes);
+        let changes = Vec::from_iter(changes.filter(|series| !series.is_empty()));
+        if changes.is_empty() {
+            return Ok(());
+        }
+
+        self.past.context.appender.append_series(self.past.tenant, &changes).await.map_err(|error| {
+            if error.is_retryable() {
+                ApiError::unavailable(error.to_string())
+            } else {
+                ApiError::execution(format!("rule {}: {error}", rule.name))
             }
-            RuleQueryResult::Complete(_) => {
-                "the result exceeds the tenant setting work_memory_max".to_owned()
-            }
-            RuleQueryResult::Incomplete(reason) => return Err(ApiError::unavailable(reason)),
-            RuleQueryResult::Failed(reason) => reason,
-        };
-        Err(ApiError::execution(format!("rule {}: {reason}", rule.name)))
+        })
     }
 }

@@ -13,8 +13,8 @@ use saturn_ruler::recompute::{Change, PlannedRule, Role, RuleSteps, TimeRanges};
 use saturn_ruler::rules::{RuleHealth, RuleKey, RuleQueryResult};
 
 use super::Evaluator;
-use super::backfill::{Priority, next_batch_size};
 use super::derived::Derived;
+use super::past_queries::{Priority, next_batch_size};
 use super::revise::{Failure, Reviser};
 use crate::config::RETRY_INTERVAL;
 use crate::error::AlertingError;

@@ -14,8 +14,8 @@ use saturn_ruler::rules::RuleHealth;
 use serde::{Deserialize, Serialize};
 
 use super::Evaluator;
-use super::backfill::Priority;
 use super::derived::Derived;
+use super::past_queries::Priority;
 use super::recompute::{FIRST_BATCH_STEPS, HOLD_MAX, timed_batch_size};
 use crate::config::RETRY_INTERVAL;
 

@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_api::ApiError;
 use saturn_ingest::AppendError;
-use saturn_model::{
-    GAP_MS_MAX, Labels, METRIC_NAME, MatchOp, Matcher, Selection, SeriesColumns, TimestampMs,
-};
+use saturn_model::{GAP_MS_MAX, Labels, SeriesColumns, TimestampMs};
 use saturn_promql::VectorSample;
 use saturn_ruler::recompute::{
     CONTINUATION_MS, NEARBY_MS, PlannedRule, Results, Revision, Role, RuleSteps, SeriesResults, Steps,
@@ -14,8 +12,8 @@ use saturn_ruler::recompute::{
 use saturn_ruler::rules::Rule;
 
 use super::Evaluator;
-use super::backfill::{PastQueries, Priority};
 use super::derived::Derived;
+use super::past_queries::{PastQueries, Priority};
 
 /// The stored samples that are read at once, unless they belong to one series.
 const READ_SAMPLES: usize = 500_000;
@@ -126,9 +124,7 @@ impl<'a> Reviser<'a> {
         };
 
         for (steps, text) in queries {
-            let matrix = self.queries.run(rule, &text, steps, lookback_ms).await?;
-            let added = self.queries.group.add_results(rule, matrix, results);
-            added.map_err(|reason| ApiError::execution(format!("rule {}: {reason}", rule.name)))?;
+            self.queries.add_results(rule, &text, steps, lookback_ms, results).await?;
         }
         Ok(())
     }
@@ -174,38 +170,6 @@ impl<'a> Reviser<'a> {
         Ok(Computed { steps: own, results, former })
     }
 
-    /// Adds the stored samples of a time range to `revisions`. Without `series`, it reads all of the rule.
-    async fn load(
-        &self,
-        rule: &Rule,
-        (after_ms, until_ms): (i64, i64),
-        series: Option<&[&Labels]>,
-        revisions: &mut BTreeMap<Labels, Revision>,
-    ) -> Result<(), ApiError> {
-        if series.is_some_and(<[_]>::is_empty) {
-            return Ok(());
-        }
-
-        let mut labels = self.queries.group.labels_of(rule);
-        labels.insert(METRIC_NAME, &rule.name);
-        let matchers =
-            labels.into_iter().filter_map(|(name, value)| Matcher::new(name, MatchOp::Equal, value).ok());
-        let selection = Selection {
-            tenant: self.queries.tenant.clone(),
-            matchers: matchers.collect(),
-            start: TimestampMs(after_ms + 1),
-            end: TimestampMs(until_ms),
-            windows: None,
-        };
-        for stored in self.queries.context.querier.stored().samples(&selection, series).await? {
-            revisions
-                .entry(stored.labels.clone())
-                .or_insert_with_key(|labels| Revision::new(labels.clone()))
-                .load(stored);
-        }
-        Ok(())
-    }
-
     /// Compares new results with the stored series. The corrections are stored once [`Reviser::flush`] returns. No regular
     /// evaluation may run meanwhile.
     pub(super) async fn revise(&mut self, mut computed: Computed) -> Result<Revised, Failure> {
@@ -230,7 +194,8 @@ impl<'a> Reviser<'a> {
             let mut revisions =
                 part.iter().map(|labels| (labels.clone(), Revision::new(labels.clone()))).collect();
             let series = Vec::from_iter(part);
-            self.load(rule, (after_ms, until_ms), (!is_exclusive).then_some(&series[..]), &mut revisions)
+            self.queries
+                .load(rule, (after_ms, until_ms), (!is_exclusive).then_some(&series[..]), &mut revisions)
                 .await?;
             if is_total {
                 self.find_bases(&mut computed, &mut revisions, &mut seams).await?;
@@ -258,7 +223,7 @@ impl<'a> Reviser<'a> {
         let unknown = revisions.iter().filter(|(_, revision)| !revision.has_value_before(steps));
         let unknown = Vec::from_iter(unknown.map(|(labels, _)| labels.clone()));
         let earlier = (steps.previous_ms() - CONTINUATION_MS - 1, steps.previous_ms() - steps.interval_ms);
-        self.load(rule, earlier, Some(&Vec::from_iter(&unknown)), revisions).await?;
+        self.queries.load(rule, earlier, Some(&Vec::from_iter(&unknown)), revisions).await?;
 
         let first = Steps { last_ms: steps.first_ms, ..steps };
         for (labels, revision) in &*revisions {

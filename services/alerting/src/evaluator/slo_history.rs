@@ -12,8 +12,9 @@ use saturn_ruler::recompute::{Role, RuleSteps};
 use saturn_ruler::slo::Slo;
 
 use super::Evaluator;
-use super::backfill::{PastQueries, Priority};
+use super::backfill::Backfill;
 use super::derived::Derived;
+use super::past_queries::{PastQueries, Priority};
 use super::recompute::{FIRST_BATCH_STEPS, SAVE_INTERVAL, timed_batch_size};
 use crate::config::RETRY_INTERVAL;
 use crate::stored::HistoryProgress;
@@ -181,15 +182,18 @@ impl Evaluator {
         let first = first.max(self.group.schedule.next_after(TimestampMs(oldest_ms.max(start.0) - 1)));
 
         let step_ms = self.group.schedule.interval_ms;
+        let group = slo.history_group(is_downsampled);
         let past = PastQueries {
             context,
             tenant: &tenant.id,
-            group: &slo.history_group(is_downsampled),
+            group: &group,
             calendar: None,
             priority: Priority::Background,
             bytes_max: tenant.limits.work_memory_max,
         };
-        let samples = match past.backfill(first..=end, step_ms).await {
+        let rules = group.recording_rules().collect();
+        let backfill = Backfill { past, rules, interval_ms: step_ms, replacing: None };
+        let samples = match backfill.run(first..=end).await {
             // Downsampled days reject the samples of a history that they already have.
             Err(error) if is_downsampled && first == end && !error.is_unavailable() => {
                 return Ok(Batch::Done(start, Vec::new()));

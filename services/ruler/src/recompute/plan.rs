@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::ranges::Steps;
 use crate::aggregation::{AGGREGATION_NAMESPACE, FOUND_COMMENT, RetainedInput, TotalQueries};
-use crate::rules::{Rule, RuleGroup, RuleKind, Schedule};
+use crate::rules::{Rule, RuleGroup, RuleKind, Schedule, metrics_of};
 use crate::slo::{Calendar, SLO_NAMESPACE, Slo};
 
 /// The assumed length of a range or offset that a query computes.
@@ -96,8 +96,7 @@ impl Plan {
 
     /// The plan for recomputing an ordinary group once. `None` if its rules must run step by step.
     pub fn of_ordinary_group(group: &RuleGroup, schedule: Schedule) -> Option<Self> {
-        Self::new("", group, schedule, None, false)
-            .filter(|_| !group.is_shadow && group.can_backfill_by_range())
+        Self::new("", group, schedule, None, false).filter(|_| !group.is_shadow && group.has_stages())
     }
 
     fn new(
@@ -192,11 +191,20 @@ impl Plan {
 }
 
 impl RuleGroup {
+    /// Whether each recording rule names only the results of earlier ones, and can run as a range query.
+    fn has_stages(&self) -> bool {
+        let mut read = BTreeSet::new();
+        self.recording_rules().all(|rule| {
+            read.extend(metrics_of(&rule.query));
+            !read.contains(&rule.name) && !rule.depends_on_query_range()
+        })
+    }
+
     /// The reason why the recording rules cannot be recomputed, if any.
     pub(crate) fn recomputation_obstacle(&self) -> Option<&'static str> {
         if self.has_sources() {
             Some("recompute cannot be combined with source_tenants or source_regions")
-        } else if !self.can_backfill_by_range() {
+        } else if !self.has_stages() {
             Some(
                 "with recompute, a recording rule cannot read its own result or that of a later rule, or use start(), \
                  end(), step() or range()",

@@ -135,17 +135,24 @@ pub struct Revision {
     labels: Labels,
     pub(super) cells: BTreeMap<i64, Cell>,
     changed: BTreeSet<i64>,
+    is_downsampled: bool,
 }
 
 impl Revision {
     /// Begins with a series that has no samples.
     pub fn new(labels: Labels) -> Self {
-        Self { labels, cells: BTreeMap::new(), changed: BTreeSet::new() }
+        Self { labels, cells: BTreeMap::new(), changed: BTreeSet::new(), is_downsampled: false }
     }
 
     /// Adds stored samples, including their retraction markers.
     pub fn load(&mut self, stored: SeriesColumns) {
+        self.is_downsampled |= stored.has_gaps();
         self.cells.extend(samples_of(stored).map(|(time_ms, value)| (time_ms, Cell::of(value))));
+    }
+
+    /// Whether downsampling has omitted some of the stored samples, which therefore cannot be replaced.
+    pub fn is_downsampled(&self) -> bool {
+        self.is_downsampled
     }
 
     /// The time at which the sample of a step is, or would be.
@@ -241,7 +248,12 @@ impl Revision {
         }
     }
 
-    /// Removes all samples in the intervals of these steps.
+    /// Retracts all samples in the intervals of these steps, so that queries see the value from before them.
+    pub fn clear(&mut self, steps: Steps) {
+        self.retract(steps.previous_ms(), steps.last_ms, &[]);
+    }
+
+    /// Removes all samples in the intervals of these steps, and ends the series there.
     pub fn remove(&mut self, steps: Steps) {
         let before = self.visible(i64::MIN, steps.previous_ms()).next_back();
         let is_live = before.is_some_and(|(_, cell)| cell.value().is_some());

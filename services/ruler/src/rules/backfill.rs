@@ -1,16 +1,56 @@
-//! Computes the samples of recording rules for a past time range from range queries.
+//! Finds the order in which recording rules must be backfilled, from their selectors.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use petgraph::algo::kosaraju_scc;
+use petgraph::graph::DiGraph;
+use saturn_model::{METRIC_NAME, Matcher};
+use saturn_promql::{parse, quote};
 
-use saturn_model::{Labels, SeriesColumns, TimestampMs};
-use saturn_promql::{SampleValue, VectorSample};
-
-use super::catch_up::{RANGE_DEPENDENT_FUNCTIONS, metrics_of};
-use super::evaluation::DUPLICATE_SERIES;
+use super::catch_up::RANGE_DEPENDENT_FUNCTIONS;
 use super::group::{Rule, RuleGroup, RuleKind};
-use super::recorded::RecordedLabels;
-use super::state::stale_marker;
+
+/// The selectors of a query.
+struct Inputs(Vec<Vec<Matcher>>);
+
+impl Inputs {
+    fn of<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> Self {
+        let mut all = Vec::new();
+        for expr in rules.into_iter().filter_map(|rule| parse(&rule.query).ok()) {
+            all.extend(expr.selectors().into_iter().map(<[Matcher]>::to_vec));
+        }
+        Self(all)
+    }
+
+    /// Whether a selector may match a series of a rule. Only its name and the labels that it sets are known.
+    fn may_include(&self, group: &RuleGroup, rule: &Rule) -> bool {
+        let may_match = |matcher: &Matcher| match matcher.name() {
+            METRIC_NAME => matcher.matches(&rule.name),
+            name => {
+                let fixed = rule.labels.get(name).or_else(|| group.labels.get(name));
+                fixed.is_none_or(|value| matcher.matches(value))
+            }
+        };
+        self.0.iter().any(|matchers| matchers.iter().all(may_match))
+    }
+}
+
+impl Rule {
+    /// A query that has a result while each selector of the rule has a series.
+    pub fn input_query(&self) -> String {
+        let matcher = |matcher: &Matcher| {
+            format!("{}{}{}", quote(matcher.name()), matcher.op(), quote(matcher.value()))
+        };
+        let mut terms = vec!["vector(1)".to_owned()];
+        for matchers in Inputs::of([self]).0 {
+            terms.push(format!("group({{{}}})", Vec::from_iter(matchers.iter().map(matcher)).join(",")));
+        }
+        terms.join(" and ")
+    }
+
+    /// Whether the query gives other results in a range query than in instant queries.
+    pub(crate) fn depends_on_query_range(&self) -> bool {
+        RANGE_DEPENDENT_FUNCTIONS.iter().any(|word| self.query.contains(word))
+    }
+}
 
 impl RuleGroup {
     /// The group's recording rules, in order.
@@ -18,74 +58,134 @@ impl RuleGroup {
         self.rules.iter().filter(|rule| rule.kind == RuleKind::Recording)
     }
 
-    /// Whether each recording rule can be computed for a whole range before the next one. That is not so if a
-    /// rule reads the previous evaluation's output, or depends on the query's range.
-    pub fn can_backfill_by_range(&self) -> bool {
-        let mut read = BTreeSet::new();
-        self.recording_rules().all(|rule| {
-            read.extend(metrics_of(&rule.query));
-            !read.contains(&rule.name)
-                && !RANGE_DEPENDENT_FUNCTIONS.iter().any(|word| rule.query.contains(word))
-        })
+    /// The recording rules whose previous results the next evaluation may read: in the same rule, or in an earlier one.
+    pub fn rules_with_feedback(&self) -> Vec<&Rule> {
+        let mut read = Inputs(Vec::new());
+        let is_read = |rule: &&Rule| {
+            read.0.append(&mut Inputs::of([*rule]).0);
+            read.may_include(self, rule)
+        };
+        self.recording_rules().filter(is_read).collect()
     }
 
-    /// Returns the series that a rule records at the steps of `range`, with their stale markers. `results`
-    /// begin one step earlier.
-    pub fn backfilled_series(
-        &self,
-        rule: &Rule,
-        mut results: BTreeMap<TimestampMs, Vec<VectorSample>>,
-        range: RangeInclusive<TimestampMs>,
-        step_ms: i64,
-    ) -> Result<Vec<SeriesColumns>, String> {
-        let mut recorded = RecordedLabels::new(self, rule);
-        let (mut series, mut previous) = (BTreeMap::new(), BTreeSet::new());
-        let mut time = TimestampMs(range.start().0 - step_ms);
-        while time <= *range.end() {
-            let mut samples = results.remove(&time).unwrap_or_default();
-            samples.iter_mut().for_each(|sample| sample.labels = recorded.of(&sample.labels));
-            let current: BTreeSet<Labels> = samples.iter().map(|sample| sample.labels.clone()).collect();
-            if current.len() < samples.len() {
-                return Err(DUPLICATE_SERIES.to_owned());
-            }
-            if (1..samples.len()).contains(&self.limit) {
-                return Err(format!("exceeded limit of {} with {} series", self.limit, samples.len()));
-            }
-            samples.extend(previous.difference(&current).map(|labels| stale_marker(labels.clone(), time)));
-            for VectorSample { labels, value, .. } in samples.into_iter().filter(|_| range.contains(&time)) {
-                let empty = |labels: &Labels| SeriesColumns::floats(labels.clone(), Vec::new(), Vec::new());
-                let columns = series.entry(labels).or_insert_with_key(empty);
-                match rule.recorded_value(value) {
-                    SampleValue::Float(value) => {
-                        columns.timestamps.push(time.0);
-                        columns.values.push(value);
-                    }
-                    SampleValue::Histogram(histogram) => {
-                        columns.histograms.timestamps.push(time.0);
-                        columns.histograms.values.push(histogram);
-                    }
-                }
-            }
-            (previous, time) = (current, TimestampMs(time.0 + step_ms));
-        }
-        Ok(series.into_values().collect())
+    /// Whether each recording rule can be computed for a whole range before the next one.
+    pub fn can_backfill_by_range(&self) -> bool {
+        self.rules_with_feedback().is_empty() && !self.recording_rules().any(Rule::depends_on_query_range)
     }
 }
 
-/// Orders groups so that each comes after those whose recorded series it reads, except in a cycle.
-pub fn backfill_order(groups: Vec<RuleGroup>) -> Vec<RuleGroup> {
-    let with_inputs = |group: RuleGroup| {
-        let inputs: BTreeSet<String> =
-            group.recording_rules().flat_map(|rule| metrics_of(&rule.query)).collect();
-        (group, inputs)
-    };
-    let (mut open, mut ordered) = (groups.into_iter().map(with_inputs).collect::<Vec<_>>(), Vec::new());
-    while !open.is_empty() {
-        let ready = open.iter().position(|(group, inputs)| {
-            let others = open.iter().filter(|(other, _)| other.name != group.name);
-            !others.flat_map(|(other, _)| other.recording_rules()).any(|rule| inputs.contains(&rule.name))
-        });
-        ordered.push(open.remove(ready.unwrap_or(0)).0);
+/// Rules that are backfilled over the whole range before any others.
+#[derive(Clone, Copy, Debug)]
+pub struct BackfillPart<'a> {
+    /// Their group.
+    pub group: &'a RuleGroup,
+    /// The position of one rule in the group, or `None` for all of its recording rules.
+    pub rule: Option<usize>,
+}
+
+impl<'a> BackfillPart<'a> {
+    /// The recording rules, in order.
+    pub fn rules(self) -> impl Iterator<Item = &'a Rule> {
+        let is_included = move |(position, rule): &(usize, &Rule)| {
+            rule.kind == RuleKind::Recording && self.rule.is_none_or(|own| own == *position)
+        };
+        self.group.rules.iter().enumerate().filter(is_included).map(|(_, rule)| rule)
     }
-    ordered
+
+    fn describe(self) -> String {
+        match self.rule {
+            Some(position) => format!("{} in group {}", self.group.rules[position].name, self.group.name),
+            None => format!("group {}", self.group.name),
+        }
+    }
+}
+
+/// Orders the recording rules so that each comes after those whose series it reads. A group that must be evaluated step by
+/// step stays whole.
+///
+/// # Errors
+///
+/// If rules of several groups form a cycle.
+pub fn backfill_order(groups: &[RuleGroup]) -> Result<Vec<BackfillPart<'_>>, String> {
+    let mut reads = DiGraph::<BackfillPart<'_>, ()>::new();
+    for group in groups {
+        if group.can_backfill_by_range() {
+            let parts = (0..group.rules.len()).map(|position| BackfillPart { group, rule: Some(position) });
+            parts.filter(|part| part.rules().next().is_some()).for_each(|part| _ = reads.add_node(part));
+        } else {
+            reads.add_node(BackfillPart { group, rule: None });
+        }
+    }
+
+    for reader in reads.node_indices() {
+        let inputs = Inputs::of(reads[reader].rules());
+        for writer in reads.node_indices() {
+            let part = reads[writer];
+            if part.rules().any(|rule| inputs.may_include(part.group, rule)) {
+                reads.add_edge(reader, writer, ());
+            }
+        }
+    }
+
+    // Each component comes after those that it has edges to.
+    let mut ordered = Vec::new();
+    for mut component in kosaraju_scc(&reads) {
+        component.sort_unstable();
+        if component.len() > 1 {
+            let names = Vec::from_iter(component.iter().map(|node| reads[*node].describe()));
+            return Err(format!("these rules read each other in a cycle: {}", names.join(", ")));
+        }
+        ordered.push(reads[component[0]]);
+    }
+    Ok(ordered)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rules::parse_group;
+
+    fn order(groups: &[(&str, &str)]) -> Result<Vec<String>, String> {
+        let parse =
+            |(name, rules): &(&str, &str)| parse_group(&format!("{{name: {name}, rules: [{rules}]}}"));
+        let groups = Vec::from_iter(groups.iter().map(|group| parse(group).expect("valid")));
+        Ok(backfill_order(&groups)?.into_iter().map(BackfillPart::describe).collect())
+    }
+
+    #[test]
+    fn rules_follow_those_that_their_selectors_match() {
+        let ordered = order(&[
+            ("all", r#"{record: all, expr: 'sum({__name__=~"share.*"})'}"#),
+            ("base", "{record: base, expr: raw}, {alert: A, expr: all}, {record: share, expr: base / fleet}"),
+            ("fleet", "{record: fleet, expr: sum(base)}"),
+        ]);
+        assert_eq!(
+            ordered.expect("no cycle"),
+            ["base in group base", "fleet in group fleet", "share in group base", "all in group all"]
+        );
+    }
+
+    #[test]
+    fn fixed_labels_tell_rules_of_one_metric_apart() {
+        let ordered = order(&[
+            ("sum", r#"{record: a, expr: 'sum(a{verb!="all"})', labels: {verb: all}}"#),
+            ("part", "{record: a, expr: raw, labels: {verb: read}}"),
+        ]);
+        assert_eq!(ordered.expect("no cycle"), ["a in group part", "a in group sum"]);
+    }
+
+    #[test]
+    fn a_group_that_reads_its_previous_results_stays_whole() {
+        let rules = r#"{record: a, expr: '{__name__=~"b|c"}'}, {record: b, expr: raw}"#;
+        assert_eq!(order(&[("g", rules)]).expect("no cycle"), ["group g"]);
+    }
+
+    #[test]
+    fn a_cycle_between_groups_is_named() {
+        let error = order(&[("one", "{record: a, expr: b}"), ("two", "{record: b, expr: a}")]);
+        assert_eq!(
+            error.expect_err("a cycle"),
+            "these rules read each other in a cycle: a in group one, b in group two"
+        );
+    }
 }
