@@ -41,7 +41,7 @@
 
 <Dialog title="Backfill {group.name}" {onclose}>
   <form class="stack" onsubmit={submit}>
-    <p>Evaluates the recording rules of this group over a past range, and stores their results.</p>
+    <p>Evaluates the recording rules of this group over a past range, and replaces their results in it.</p>
     <label class="field">Duration until now <input bind:value={duration} required /></label>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     {#if progress === undefined}

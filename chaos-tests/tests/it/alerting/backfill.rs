@@ -1,17 +1,18 @@
 //! Tests `saturnctl rules backfill`.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, Endpoint, LogTolerance, now_ms};
+use saturn_chaos_tests::workload::{DAY_MS, MINUTE_MS};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
 use saturn_formats::prometheus::blocks::BlockWriter;
 use saturn_formats::prometheus::remote_read::xor_chunks;
 use saturn_model::Labels;
 
 use super::set_rules;
 
-const MINUTE_MS: i64 = 60_000;
 const MINUTES: i64 = 60;
 
 /// A node, and an hour of the past.
@@ -24,7 +25,9 @@ struct Past {
 
 impl Past {
     async fn start() -> Result<Self> {
-        let cluster = Cluster::start(1).await?;
+        let extra_args = vec!["--web.enable-admin-api".to_owned()];
+        let cluster =
+            Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
         let endpoint = cluster.endpoint(0, "anonymous");
         let start = (now_ms() / MINUTE_MS - 120) * MINUTE_MS;
         Ok(Self { cluster, endpoint, tenant: "anonymous".to_owned(), start })
@@ -126,6 +129,36 @@ async fn results_stay_without_their_input_and_if_another_rule_records_them() -> 
     past.backfill(&["ns"], 0..MINUTES)?;
     let sums = [past.sum("of_expired").await?, past.sum("shared").await?];
     ensure!(sums == [60.0, 120.0], "{sums:?}");
+    past.cluster.finish().await
+}
+
+#[tokio::test]
+async fn downsampled_results_are_neither_damaged_nor_doubled() -> Result<()> {
+    let mut past = Past::start().await?;
+    past.start = (now_ms() / DAY_MS - 5) * DAY_MS + 60 * MINUTE_MS;
+    past.write(&[("__name__", "x"), ("pod", "a")], (0..MINUTES).map(|minute| (minute, 10.0))).await?;
+    past.set_group("g", "{record: r, expr: x}").await?;
+    past.backfill(&["ns"], 0..MINUTES)?;
+    past.cluster.saturnctl(
+        0,
+        &["tenant", "set", "--tenant", &past.tenant, "retention=2d", "retention_30m=30d", "--yes"],
+    )?;
+    eventually("the day is downsampled", Duration::from_secs(60), async || {
+        past.cluster.flush_and_compact().await?;
+        let exported = past.endpoint.post_form("/api/v1/export", &[("match[]", "r".to_owned())]).await?;
+        Ok(exported.text.contains("downsampledDays").then_some(()))
+    })
+    .await?;
+    let before = past.sum("r").await?;
+
+    // The first gives the same series, and the second another.
+    for expr in ["x / 10", "sum(x)"] {
+        past.set_group("g", &format!("{{record: r, expr: {expr}}}")).await?;
+        let error = past.backfill(&["ns"], 0..MINUTES).err().context(expr)?;
+        ensure!(error.to_string().contains("downsampled, and cannot be replaced"), "{error}");
+        let after = past.sum("r").await?;
+        ensure!(before == 600.0 && after == before, "{expr}: {before}, and then {after}");
+    }
     past.cluster.finish().await
 }
 

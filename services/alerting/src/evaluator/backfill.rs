@@ -11,6 +11,8 @@ use saturn_ruler::rules::Rule;
 
 use super::past_queries::PastQueries;
 
+const DAY_MS: i64 = 86_400_000;
+
 /// The backfill of some rules of one group.
 pub(crate) struct Backfill<'a> {
     pub(crate) past: PastQueries<'a>,
@@ -84,14 +86,34 @@ impl Backfill<'_> {
         let times = (steps.previous_ms() - steps.interval_ms, steps.last_ms);
         self.past.load(rule, times, is_shared.then_some(&series[..]), &mut revisions).await?;
 
-        revisions.retain(|labels, revision| results.contains_key(labels) || !revision.is_downsampled());
-        match revisions.iter().find(|(_, revision)| revision.is_downsampled()) {
+        self.check_not_downsampled(rule, steps, &revisions).await?;
+        Ok(revisions)
+    }
+
+    /// The samples that downsampling has omitted cannot be retracted. A short range does not show that there are any, so this
+    /// also reads whole days of one series.
+    async fn check_not_downsampled(
+        &self,
+        rule: &Rule,
+        steps: Steps,
+        revisions: &BTreeMap<Labels, Revision>,
+    ) -> Result<(), ApiError> {
+        let midnight_before = |time_ms: i64| time_ms - time_ms.rem_euclid(DAY_MS);
+        let mut whole_days = BTreeMap::new();
+        if steps.first_ms < midnight_before(self.past.context.now().0)
+            && let Some((labels, _)) = revisions.iter().find(|(_, revision)| !revision.is_empty())
+        {
+            let days = (midnight_before(steps.first_ms) - 1, midnight_before(steps.last_ms) + DAY_MS - 1);
+            self.past.load(rule, days, Some(&[labels]), &mut whole_days).await?;
+        }
+
+        match revisions.iter().chain(&whole_days).find(|(_, revision)| revision.is_downsampled()) {
             Some((labels, _)) => Err(ApiError::execution(format!(
                 "rule {}: the earlier results of {labels} are downsampled, and cannot be replaced: delete them first, or \
                  start later",
                 rule.name
             ))),
-            None => Ok(revisions),
+            None => Ok(()),
         }
     }
 

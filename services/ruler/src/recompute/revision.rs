@@ -150,6 +150,11 @@ impl Revision {
         self.cells.extend(samples_of(stored).map(|(time_ms, value)| (time_ms, Cell::of(value))));
     }
 
+    /// Whether the series has neither samples nor markers.
+    pub fn is_empty(&self) -> bool {
+        self.cells.is_empty()
+    }
+
     /// Whether downsampling has omitted some of the stored samples, which therefore cannot be replaced.
     pub fn is_downsampled(&self) -> bool {
         self.is_downsampled
