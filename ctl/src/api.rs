@@ -111,7 +111,7 @@ pub(crate) struct ApiClient {
     /// Whether to send the admin authorization with every request.
     is_operator: bool,
     tenant: Option<String>,
-    /// What the names of the server's TLS flags begin with. It is empty for the node at --address.
+    /// The prefix of the server's TLS flags, such as `source-`. It is empty for the node at --address.
     flag_prefix: &'static str,
     /// The node to which requests are forwarded.
     node: Option<String>,

@@ -13,7 +13,7 @@ use crate::terminal::exit::UsageError;
 /// The values of the flags `ca-file`, `client-cert-file` and `client-key-file` of one server.
 #[derive(Clone, Copy)]
 pub(crate) struct TlsFiles<'a> {
-    /// What the names of the flags begin with. It is empty for the nodes at --address.
+    /// The prefix of the flags, such as `source-`. It is empty for the nodes at --address.
     pub(crate) flag_prefix: &'static str,
     pub(crate) ca: Option<&'a Path>,
     pub(crate) client_cert: Option<&'a Path>,

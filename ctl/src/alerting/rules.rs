@@ -53,7 +53,7 @@ Exits with code 3 if there are warnings.")]
     Lint(LintArgs),
     #[command(flatten)]
     Live(live::LiveCommand),
-    /// Evaluate stored recording rules over a past range, and store their results.
+    /// Evaluate stored recording rules over a past range, and replace their results.
     #[command(after_help = "\
 It is safe to interrupt and repeat. Existing samples are not deleted.
 

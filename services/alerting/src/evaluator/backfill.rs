@@ -1,5 +1,5 @@
 //! Writes the results of a group's recording rules for a past range. It uses the group's own evaluation times and writes only
-//! what differs from the stored series, so it can be repeated.
+//! the samples that differ from the stored ones, so it can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -22,7 +22,7 @@ pub(crate) struct Backfill<'a> {
     pub(crate) replacing: Option<Replacing<'a>>,
 }
 
-/// What a backfill must know to replace earlier results.
+/// The metrics and rules that need special care when earlier results are replaced.
 pub(crate) struct Replacing<'a> {
     /// The metrics that other groups record.
     pub(crate) shared_metrics: BTreeSet<&'a str>,
