@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::placement::shard_leaders;
+use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually, latency, now_ms};
 use saturn_model::{Fingerprint, TenantId};
 use saturn_ring::failpoints::ALERTING_FAILPOINTS;
@@ -170,9 +171,10 @@ async fn minority_sends_no_notifications() -> Result<()> {
     // With one shard, one node evaluates the rule and notifies.
     let mut test = FailoverTest::start(1, GROUPS, "1s").await?;
     let endpoint = test.cluster.endpoint(0, TENANT);
-    let rule = "{alert: Late, expr: 'signal{id=\"0\"} > 0', for: 8s}";
+    let rule = "{alert: Late, expr: 'late > 0', for: 8s}";
     set_rules(&endpoint, "ns", &format!("{{name: g0, interval: 1s, rules: [{rule}]}}")).await?;
-    signal(&endpoint, [0], 1.0).await?;
+    // The replaced rule may run once more, and would fire on `signal`.
+    endpoint.write(&[Series::new(&[("__name__", "late")], &[(now_ms(), 1.0)])]).await?.check(204, "")?;
     eventually("the alert is pending", LIMIT, async || {
         let alerts = endpoint.data("/api/v1/alerts", &[]).await?;
         Ok(alerts.to_string().contains("pending").then_some(()))
