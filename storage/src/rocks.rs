@@ -243,7 +243,7 @@ impl Rocks {
     /// records the resident series, the index removals, and the changed exemplars and metadata.
     pub(crate) fn commit<'a>(
         &self,
-        segments: impl Iterator<Item = &'a Segment>,
+        (segments, tier_data): (impl Iterator<Item = &'a Segment>, &[TierSegment]),
         resident: impl Iterator<Item = ResidentSeries>,
         (index, auxiliary): (Vec<IndexWrite>, impl Iterator<Item = &'a AuxiliaryRow>),
         replay_from: Option<u64>,
@@ -253,7 +253,9 @@ impl Rocks {
             batch.put_cf(self.family(META), META_REPLAY_FROM, replay_from.to_le_bytes());
         }
         segments.for_each(|segment| self.put_segment(&mut batch, segment));
-        for (key, value) in resident.map(|resident| resident.to_row()) {
+        for (key, value) in
+            resident.map(|resident| resident.to_row()).chain(tier_data.iter().map(TierSegment::to_row))
+        {
             batch.put_cf(self.family(META), key, value);
         }
         for row in index {

@@ -14,6 +14,7 @@ pub(crate) mod late_samples;
 pub(crate) mod live;
 pub(crate) mod mask;
 pub(crate) mod page;
+pub(crate) mod policy_writers;
 pub(crate) mod retention;
 pub(crate) mod retention_classes;
 pub(crate) mod stored_days;

@@ -151,6 +151,7 @@ impl ShardBatch {
     ///
     /// # Panics
     /// If no series was started.
+    #[inline]
     pub fn push_sample(&mut self, sample: Sample) {
         let count = self.sample_counts.last_mut();
         *count.expect("a series was started before its samples") += 1;

@@ -31,7 +31,8 @@ pub(crate) fn run_guarded(store: &Store) {
         while !store.maintenance_stop.wait(pause) {
             // A flush frees memory and makes the checkpoint obsolete.
             let gives_way = || store.flush_signal.is_requested();
-            let has_failed = is_due(store) && write_or_warn(store, &gives_way).is_err();
+            let has_failed =
+                is_due(store) && !store.receives_history() && write_or_warn(store, &gives_way).is_err();
             pause = if has_failed { RETRY_AFTER } else { POLL_INTERVAL };
         }
     };

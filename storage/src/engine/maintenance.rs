@@ -1,18 +1,21 @@
 //! Background maintenance: periodically evicts idle series from memory, and runs retention and compaction.
 //!
-//! One thread runs retention and compaction, unless an operator requests a round. It works window by window
+//! One thread runs retention and compaction, unless an operator requests a round. It compacts several small days at a time,
 //! and yields to a requested flush, because a flush frees memory and the WAL. Corruption in one window does
 //! not stop the others. A second thread evicts idle series and updates the gauges, because one compaction can
 //! take many intervals. Meanwhile, a third one runs retention and compacts windows.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::engine::metrics::gauge;
+use crate::engine::parallel;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
-use crate::segments::compaction::plan::{CompactionTrigger, plan};
+use crate::segments::compaction::plan::{CompactionTrigger, PlannedCompaction, plan};
 use crate::segments::compaction::{self, CompactionOutcome};
 use crate::segments::written_windows::BusyWindows;
 use crate::segments::{expiry, label_lists, live, tier_compaction};
@@ -27,11 +30,18 @@ pub(crate) enum Backfills {
     Compact,
 }
 
-/// The maintenance thread: runs a round at every interval until it is stopped.
+/// The maintenance thread: runs a round at every interval, and whenever history has arrived, until it is stopped.
 pub(crate) fn run_guarded(store: &Store) {
     let run = || {
-        while !store.maintenance_stop.wait(store.options.maintenance_interval) {
-            match run_round(store, Backfills::Wait) {
+        let mut last_round = Instant::now();
+        while !store.maintenance_stop.wait(store.written_windows.shortest_wait) {
+            let has_history = find_quiet(store) || store.receives_history();
+            if !has_history && last_round.elapsed() < store.options.maintenance_interval {
+                continue;
+            }
+            let outcome = run_round(store, Backfills::Wait);
+            last_round = Instant::now();
+            match outcome {
                 Ok(()) => {}
                 // The WAL has already logged the reason.
                 Err(StorageError::Failed { .. } | StorageError::Closed) => return,
@@ -129,7 +139,7 @@ fn round(store: &Store, backfills: Backfills) -> Result<(), StorageError> {
 
     let mut last_expiry = Instant::now();
     while yield_to_flush(store) {
-        store.written_windows.remove_quiet();
+        find_quiet(store);
         let busy = match backfills {
             Backfills::Wait => store.written_windows.busy(),
             Backfills::Compact => BusyWindows::default(),
@@ -147,6 +157,13 @@ fn round(store: &Store, backfills: Backfills) -> Result<(), StorageError> {
         }
     }
     Ok(())
+}
+
+/// Returns whether a window has become quiet.
+fn find_quiet(store: &Store) -> bool {
+    let (retention, now_ms) = (store.retention(), store.options.clock.now_ms());
+    let cutoffs = retention.policies().into_iter().map(|policy| retention.cutoffs(&policy, now_ms).samples);
+    store.written_windows.find_quiet(cutoffs.max().unwrap_or(i64::MIN), Instant::now())
 }
 
 /// Waits while a flush is requested. Returns `false` if the engine is closing.
@@ -182,7 +199,7 @@ fn run_due(
     store: &Store,
     now_ms: i64,
     busy: &BusyWindows,
-    may_continue: &dyn Fn() -> bool,
+    may_continue: &(dyn Fn() -> bool + Sync),
 ) -> Result<bool, StorageError> {
     store.deletion_batches.advance(now_ms, || last_tombstone(store));
 
@@ -202,21 +219,30 @@ fn last_tombstone(store: &Store) -> u64 {
 fn compact(
     store: &Store,
     trigger: CompactionTrigger<'_>,
-    may_continue: &dyn Fn() -> bool,
+    may_continue: &(dyn Fn() -> bool + Sync),
 ) -> Result<bool, StorageError> {
     store.wal().check()?;
     let all = plan(store, trigger);
-    let set_pending =
-        |count: usize| store.metrics.compactions_pending.set(i64::try_from(count).unwrap_or(i64::MAX));
-    set_pending(all.len());
+    let pending = &store.metrics.compactions_pending;
+    pending.set(gauge(all.len() as u64));
 
-    let mut has_worked = false;
-    for (at, planned) in all.iter().enumerate() {
-        has_worked |= compaction::compact_planned(store, planned)? == CompactionOutcome::Done;
-        set_pending(all.len() - at - 1);
-        if store.maintenance_stop.is_stopping() || has_worked && !may_continue() {
-            break;
+    let has_worked = AtomicBool::new(false);
+    let run = |planned: &PlannedCompaction| {
+        if store.maintenance_stop.is_stopping() || has_worked.load(Ordering::Relaxed) && !may_continue() {
+            return Err(None);
         }
+        let outcome = compaction::compact_planned(store, planned).map_err(Some)?;
+        has_worked.fetch_or(outcome == CompactionOutcome::Done, Ordering::Relaxed);
+        pending.dec();
+        Ok(())
+    };
+    // A large compaction divides its shards among the threads instead. A sample takes about one byte.
+    let is_small = |planned: &PlannedCompaction| planned.samples < store.options.group_bytes;
+    let outcome = all
+        .chunk_by(|a, b| is_small(a) && is_small(b))
+        .try_for_each(|together| parallel::try_map(together, store.options.threads, run).map(drop));
+    match outcome {
+        Err(Some(error)) => Err(error),
+        Ok(()) | Err(None) => Ok(has_worked.into_inner()),
     }
-    Ok(has_worked)
 }

@@ -66,6 +66,10 @@ impl RecentBackfills {
         self.tenants.lock().get(tenant).map(|backfill| backfill.from_ms)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tenants.lock().is_empty()
+    }
+
     pub(crate) fn sweep(&self) {
         let mut tenants = self.tenants.lock();
         if tenants.extract_if(|_, backfill| backfill.updated.elapsed() > LIFETIME).count() > 0 {

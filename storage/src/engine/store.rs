@@ -270,6 +270,11 @@ impl Store {
         self.metrics.head_samples.get() > self.metrics.series.get() * LIVE_SAMPLES_PER_SERIES_MAX
     }
 
+    /// Whether the head holds old samples that maintenance flushes within seconds.
+    pub(crate) fn receives_history(&self) -> bool {
+        self.holds_backfill() && !self.recent_backfills.is_empty()
+    }
+
     /// The quota for the new series of a tenant with these limits. WAL replay ignores this.
     pub(crate) fn series_room(&self, limits: SeriesLimits, now_ms: i64) -> SeriesRoom {
         SeriesRoom {

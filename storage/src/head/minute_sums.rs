@@ -5,55 +5,73 @@ use std::ops::Range;
 
 use crate::segments::keys::{MINUTE_MS, WINDOW_MS};
 
-/// Approximate memory per sum, in bytes.
-const ENTRY_BYTES: usize = 32;
+/// The sums of this many minutes share an entry, because a backfill has all minutes of many days. It divides a window.
+const GROUP_MINUTES: usize = 12;
+const GROUP_MS: i64 = 12 * MINUTE_MS;
+/// Approximate memory per entry besides its sums, in bytes.
+const ENTRY_BYTES: usize = 24;
 
 /// A wrapping sum for each minute and window that has samples, by its first millisecond.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MinuteSums {
-    minutes: BTreeMap<i64, u64>,
+    /// A minute without samples has the sum 0.
+    groups: BTreeMap<i64, [u64; GROUP_MINUTES]>,
     /// Every query needs these for each shard, so they are not added up from the minutes.
     windows: BTreeMap<i64, u64>,
 }
 
 impl MinuteSums {
     /// Adds hashes or sums, each with a timestamp in its minute.
-    pub(crate) fn extend(&mut self, hashes: impl Iterator<Item = (i64, u64)>) {
-        let mut hashes = hashes.peekable();
-        while let Some((timestamp, mut sum)) = hashes.next() {
-            let start = timestamp - timestamp.rem_euclid(MINUTE_MS);
-            while let Some((_, hash)) = hashes.next_if(|(time, _)| (start..start + MINUTE_MS).contains(time))
+    pub(crate) fn extend(&mut self, mut hashes: impl Iterator<Item = (i64, u64)>) {
+        let mut next = hashes.next();
+        while let Some((first, _)) = next {
+            let start = first - first.rem_euclid(GROUP_MS);
+            let minutes = self.groups.entry(start).or_default();
+            let window = self.windows.entry(window_start(start)).or_default();
+            while let Some((timestamp, hash)) =
+                next.filter(|(time, _)| (start..start + GROUP_MS).contains(time))
             {
-                sum = sum.wrapping_add(hash);
-            }
-
-            for entry in [self.minutes.entry(start), self.windows.entry(window_start(start))] {
-                let total = entry.or_default();
-                *total = total.wrapping_add(sum);
+                let minute =
+                    &mut minutes[usize::try_from((timestamp - start) / MINUTE_MS).expect("it follows")];
+                (*minute, *window) = (minute.wrapping_add(hash), window.wrapping_add(hash));
+                next = hashes.next();
             }
         }
     }
 
     /// The minutes or windows that begin in a time range, with their sums.
     pub(crate) fn within(&self, range: Range<i64>, period_ms: i64) -> impl Iterator<Item = (i64, u64)> {
-        let sums = if period_ms == WINDOW_MS { &self.windows } else { &self.minutes };
-        sums.range(range).map(|(start, sum)| (*start, *sum))
+        let windows = (period_ms == WINDOW_MS).then(|| self.windows.range(range.clone()));
+        let minutes = windows.is_none().then(|| self.minutes(range));
+        windows.into_iter().flatten().map(|(start, sum)| (*start, *sum)).chain(minutes.into_iter().flatten())
+    }
+
+    fn minutes(&self, range: Range<i64>) -> impl Iterator<Item = (i64, u64)> {
+        let groups = self.groups.range(range.start.saturating_sub(GROUP_MS - 1)..range.end);
+        let minutes = groups
+            .flat_map(|(start, sums)| (0..).zip(sums).map(move |(at, sum)| (start + at * MINUTE_MS, *sum)));
+        minutes.filter(move |(start, sum)| *sum != 0 && range.contains(start))
     }
 
     /// The sum of the minutes that precede a minute in its window. It is cheapest for the newest minutes.
     pub(crate) fn before(&self, minute_ms: i64) -> u64 {
         let start = window_start(minute_ms);
         let total = self.windows.get(&start).copied().unwrap_or_default();
-        self.minutes.range(minute_ms..start + WINDOW_MS).fold(total, |rest, (_, sum)| rest.wrapping_sub(*sum))
+        self.minutes(minute_ms..start + WINDOW_MS).fold(total, |rest, (_, sum)| rest.wrapping_sub(sum))
     }
 
     /// All minutes with their sums.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
-        self.within(i64::MIN..i64::MAX, MINUTE_MS)
+        self.minutes(i64::MIN..i64::MAX)
+    }
+
+    /// All windows with their sums.
+    pub(crate) fn windows(&self) -> impl Iterator<Item = (i64, u64)> {
+        self.windows.iter().map(|(start, sum)| (*start, *sum))
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        (self.minutes.len() + self.windows.len()) * ENTRY_BYTES
+        self.groups.len() * (ENTRY_BYTES + 8 * GROUP_MINUTES) + self.windows.len() * (ENTRY_BYTES + 8)
     }
 }
 

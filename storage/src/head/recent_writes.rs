@@ -3,11 +3,13 @@
 //! If two replicas have the same sum for some seconds, they have the same samples there, and need not read
 //! them. Every append counts, even one that repeats a sample, so there is no need to find out whether a
 //! sample is new. A sample that reached only one replica twice makes the sums differ, and then the samples
-//! are compared. Samples that are imported or deleted invalidate the sums up to their seconds.
+//! are compared. Samples that are imported, backfilled or deleted invalidate the sums up to their seconds.
 
 use std::collections::VecDeque;
 
 use smart_default::SmartDefault;
+
+use crate::segments::keys::MINUTE_MS;
 
 /// Maximum number of seconds with samples that are tracked.
 const SECONDS_MAX: usize = 1024;
@@ -30,24 +32,43 @@ pub(crate) struct RecentWrites {
     before: u64,
 }
 
-/// Sums of the sample hashes of one batch, by second.
+/// Sums of the sample hashes of one batch.
 #[derive(Debug, Default)]
-pub(crate) struct BatchSums(Vec<(i64, u64)>);
+pub(crate) struct BatchSums {
+    by_second: Vec<(i64, u64)>,
+    /// Those of backfills, by the start of their minutes. Tracking their seconds would take longer than storing them.
+    by_minute: Vec<(i64, u64)>,
+}
 
 impl BatchSums {
     /// Adds samples, each as its timestamp and hash.
     pub(crate) fn extend(&mut self, samples: impl Iterator<Item = (i64, u64)>) {
         for (timestamp, hash) in samples {
-            match self.0.last_mut() {
+            match self.by_second.last_mut() {
                 Some((second, sum)) if *second == second_of(timestamp) => *sum = sum.wrapping_add(hash),
-                _ => self.0.push((second_of(timestamp), hash)),
+                _ => self.by_second.push((second_of(timestamp), hash)),
             }
         }
     }
 
-    /// The sums, each with the first millisecond of its second. A second may occur several times.
+    /// Like [`BatchSums::extend`], for many old samples.
+    pub(crate) fn extend_by_backfill(&mut self, samples: impl Iterator<Item = (i64, u64)>) {
+        let (mut minute, mut sum) = (0..0, 0_u64);
+        for (timestamp, hash) in samples {
+            if !minute.contains(&timestamp) {
+                self.by_minute.extend((!minute.is_empty()).then_some((minute.start, sum)));
+                let start = timestamp - timestamp.rem_euclid(MINUTE_MS);
+                (minute, sum) = (start..start + MINUTE_MS, 0);
+            }
+            sum = sum.wrapping_add(hash);
+        }
+        self.by_minute.extend((!minute.is_empty()).then_some((minute.start, sum)));
+    }
+
+    /// The sums, each with a timestamp in its minute. A minute may occur several times.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
-        self.0.iter().map(|(second, sum)| (second * SECOND_MS, *sum))
+        let by_second = self.by_second.iter().map(|(second, sum)| (second * SECOND_MS, *sum));
+        by_second.chain(self.by_minute.iter().copied())
     }
 }
 
@@ -58,7 +79,10 @@ fn second_of(time_ms: i64) -> i64 {
 impl RecentWrites {
     /// Adds the sums of an appended batch.
     pub(crate) fn add(&mut self, sums: &BatchSums) {
-        sums.0.iter().for_each(|(second, sum)| self.add_to(*second, *sum));
+        if let Some(last_minute) = sums.by_minute.iter().map(|(start, _)| start).max() {
+            self.invalidate(last_minute + MINUTE_MS - 1);
+        }
+        sums.by_second.iter().for_each(|(second, sum)| self.add_to(*second, *sum));
     }
 
     fn add_to(&mut self, second: i64, sum: u64) {

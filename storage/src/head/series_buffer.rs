@@ -1,7 +1,7 @@
 //! The in-memory samples of one series, compressed, with one sample per timestamp.
 //!
 //! A normal append is newer than all samples and goes to the end of the open chunk, which becomes a block when it is full.
-//! Out-of-order samples wait in a small sorted list and are merged into the blocks once there are many. Invariants: the
+//! A long run of samples becomes blocks at once. Other out-of-order samples wait in a small sorted list and are merged into the blocks once there are many. Invariants: the
 //! blocks and the open chunk ascend and do not overlap; a timestamp is in one of them or in the list, never in both; nothing
 //! in the list is newer than the open chunk. [`resolve`] decides conflicts, so the order of arrival does not matter.
 
@@ -17,6 +17,8 @@ use crate::wire::Reader;
 const LATE_MAX: usize = 240;
 /// From this size on, a block is decoded faster than the open chunk.
 const BLOCK_SAMPLES: u16 = 65;
+/// From this length on, ascending samples are encoded as blocks directly.
+const RUN_SAMPLES_MIN: usize = 120;
 /// All series begin a chunk after a flush. Their first blocks have this many sizes, so that no scrape seals them all.
 const FIRST_BLOCK_SIZES: u16 = 16;
 
@@ -103,6 +105,13 @@ impl SeriesBuffer {
         conflicts: &mut Conflicts,
         heap_bytes: &mut usize,
     ) -> usize {
+        if timestamps.len() >= RUN_SAMPLES_MIN && self.has_room_for(timestamps) {
+            let before = self.heap_bytes();
+            self.insert_run(timestamps, values);
+            *heap_bytes = *heap_bytes + self.heap_bytes() - before;
+            return timestamps.len();
+        }
+
         // The usual append does not wait for the memory of the blocks.
         let before = self.open.bytes();
         let delay = if self.overflow.is_none() { ordinal.to_le_bytes()[0] } else { 0 };
@@ -215,6 +224,27 @@ impl SeriesBuffer {
         &late[from..to]
     }
 
+    /// Whether these timestamps ascend, and overlap no others.
+    fn has_room_for(&self, timestamps: &[i64]) -> bool {
+        timestamps.is_sorted_by(|a, b| a < b)
+            && !self.touches(timestamps[0], timestamps[timestamps.len() - 1])
+    }
+
+    /// Adds samples for which the series [has room](Self::has_room_for).
+    fn insert_run(&mut self, timestamps: &[i64], values: &[f64]) {
+        let last = timestamps.len() - 1;
+        let is_newest = self.last_timestamp() < Some(timestamps[last]);
+        let blocks = &mut self.overflow.get_or_insert_default().blocks;
+        if !is_newest {
+            let at = blocks.partition_point(|block| block.last_ms < timestamps[0]);
+            return drop(blocks.splice(at..at, HeadBlock::all_of(timestamps, values)));
+        }
+
+        blocks.extend((self.open.len() > 0).then(|| HeadBlock::of(&self.open)));
+        blocks.extend(HeadBlock::all_of(&timestamps[..last], &values[..last]));
+        self.replace_open(&timestamps[last..], &values[last..]);
+    }
+
     /// Adds a sample that is newer than all others.
     fn push(&mut self, timestamp: i64, value: f64) {
         if self.open.fills_block(BLOCK_SAMPLES) || !self.open.append(timestamp, value) {
@@ -271,7 +301,7 @@ impl SeriesBuffer {
         values[found] = resolved;
         let at = self.blocks().partition_point(|block| block.last_ms < timestamp);
         match self.overflow.as_mut().filter(|more| at < more.blocks.len()) {
-            Some(more) => drop(more.blocks.splice(at..=at, encode(&timestamps, &values))),
+            Some(more) => drop(more.blocks.splice(at..=at, HeadBlock::all_of(&timestamps, &values))),
             None => self.replace_open(&timestamps, &values),
         }
         Some(())
@@ -292,12 +322,12 @@ impl SeriesBuffer {
             // Many old samples become blocks of their own, so that later samples need not be encoded again.
             let is_separate = timestamps.len() >= LATE_MAX / 2 && timestamps.last() < Some(&block.first_ms);
             if timestamps.is_empty() || is_separate {
-                more.blocks.extend(encode(&timestamps, &values));
+                more.blocks.extend(HeadBlock::all_of(&timestamps, &values));
                 more.blocks.push(block);
             } else {
                 let own = decode(block.encoded());
                 let merged = merge_columns((&own.0, &own.1), (&timestamps, &values));
-                more.blocks.extend(encode(&merged.0, &merged.1));
+                more.blocks.extend(HeadBlock::all_of(&merged.0, &merged.1));
             }
         }
 
@@ -320,15 +350,6 @@ fn decode(chunk: EncodedChunk<'_>) -> (Vec<i64>, Vec<f64>) {
     let mut columns = (Vec::new(), Vec::new());
     chunk.decode_range(i64::MIN, i64::MAX, &mut columns.0, &mut columns.1);
     columns
-}
-
-/// Encodes ascending samples as blocks.
-fn encode(timestamps: &[i64], values: &[f64]) -> Vec<HeadBlock> {
-    let mut buffer = SeriesBuffer::default();
-    buffer.replace_open(timestamps, values);
-    let mut blocks = buffer.overflow.map(|more| more.blocks).unwrap_or_default();
-    blocks.extend((buffer.open.len() > 0).then(|| HeadBlock::of(&buffer.open)));
-    blocks
 }
 
 #[cfg(test)]

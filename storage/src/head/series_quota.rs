@@ -1,7 +1,7 @@
 //! Per-tenant series limits. New series beyond a limit are rejected; existing series still accept samples.
 //!
 //! A backfill must not crowd out live series. So its series do not count against live ones in the tenant's series limits,
-//! its hosts do not count at all, and it leaves a reserve in the limit of the node.
+//! its hosts count only from their first recent sample, and it leaves a reserve in the limit of the node.
 
 use std::collections::{HashMap, HashSet};
 
@@ -77,7 +77,7 @@ pub(crate) struct SeriesQuota<'index, 'batch> {
     all: Option<Usage>,
     by_metric: HashMap<&'batch str, Usage>,
     /// New hosts of this batch.
-    hosts: HashSet<&'batch str>,
+    hosts: HashSet<String>,
 }
 
 /// A number of series, and how many of them are backfilled.
@@ -115,8 +115,8 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
         newest_ms: Option<i64>,
     ) -> Result<(), SeriesLimit> {
         let Self { room, existing, backfill, .. } = *self;
-        let is_backfill = newest_ms.is_some_and(|newest_ms| newest_ms < room.live_from_ms);
-        let all = self.all.get_or_insert_with(|| {
+        let is_backfill = newest_ms.is_some_and(|newest_ms| !self.is_live(newest_ms));
+        let mut all = *self.all.get_or_insert_with(|| {
             let usage = |own: &TenantIndex| Usage {
                 series: own.all().len(),
                 backfilled: own.all().intersection_len(backfill),
@@ -134,13 +134,7 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
             return Err(SeriesLimit::Tenant);
         }
 
-        let host =
-            labels.get(INSTANCE).map(host_of).filter(|host| !is_backfill && !self.hosts.contains(host));
-        let others =
-            host.and_then(|host| existing.map_or(Some(0), |existing| existing.table.hosts_without(host)));
-        if others.is_some_and(|others| others + self.hosts.len() as u64 >= room.limits.hosts) {
-            return Err(SeriesLimit::Hosts);
-        }
+        let host = if is_backfill { None } else { self.new_host(labels)? };
 
         let metric = labels.metric_name();
         let usage = |own: &TenantIndex| {
@@ -154,9 +148,32 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
         }
 
         all.add(is_backfill);
+        self.all = Some(all);
         of_metric.add(is_backfill);
-        self.hosts.extend(host.filter(|_| others.is_some()));
+        self.hosts.extend(host.map(String::from));
         Ok(())
+    }
+
+    /// Admits the first recent sample of a backfilled series, from which on its host counts.
+    pub(crate) fn admit_as_live(&mut self, labels: &Labels) -> Result<(), SeriesLimit> {
+        let host = self.new_host(labels)?;
+        self.hosts.extend(host.map(String::from));
+        Ok(())
+    }
+
+    pub(crate) fn is_live(&self, time_ms: i64) -> bool {
+        time_ms >= self.room.live_from_ms
+    }
+
+    /// The host of a series, unless it already counts.
+    fn new_host<'a>(&self, labels: &'a Labels) -> Result<Option<&'a str>, SeriesLimit> {
+        let host = labels.get(INSTANCE).map(host_of).filter(|host| !self.hosts.contains(*host));
+        match host.and_then(|host| self.existing.map_or(Some(0), |own| own.table.hosts_without(host))) {
+            Some(others) if others + self.hosts.len() as u64 >= self.room.limits.hosts => {
+                Err(SeriesLimit::Hosts)
+            }
+            others => Ok(others.and(host)),
+        }
     }
 }
 

@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use roaring::RoaringBitmap;
-use saturn_model::{SeriesColumns, ShardId, Tier};
+use saturn_model::{SeriesColumns, ShardId};
 
 use self::plan::{PlannedCompaction, awaits_archive, fragments};
 use crate::conflicts::Conflicts;
@@ -49,21 +49,19 @@ use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, SegmentReader};
 use crate::segments::days;
 use crate::segments::disk_index;
-use crate::segments::downsampling::{DownsampledSamples, SeriesTraits};
-use crate::segments::keys::{
-    CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, tier_number,
-};
+use crate::segments::keys::{CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone};
 use crate::segments::late_samples::LateSampleMerger;
 use crate::segments::live::{
     Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
 };
 use crate::segments::mask::TombstoneMask;
 use crate::segments::page::EncodedValues;
+use crate::segments::policy_writers::PolicyWriters;
 use crate::segments::retention::{Retention, RetentionPolicy};
 use crate::segments::retention_classes::RetentionClasses;
 use crate::segments::tiers::is_counter_name;
 use crate::segments::tombstones;
-use crate::segments::writer::{LazyTable, SERIES_SAMPLES_MAX, Samples, SegmentWriter};
+use crate::segments::writer::{LazyTable, SERIES_SAMPLES_MAX, Samples};
 
 /// One shard's input to a compaction.
 #[derive(Debug)]
@@ -302,44 +300,6 @@ fn begin(
     Ok(Some(job))
 }
 
-/// The segment writers for the series of one shard that share a retention policy.
-struct PolicyWriters<'t, 'a> {
-    raw: SegmentWriter<'t, 'a>,
-    tier_data: Vec<(Tier, SegmentWriter<'t, 'a>)>,
-    has_sketches: bool,
-}
-
-impl<'t, 'a> PolicyWriters<'t, 'a> {
-    /// `tables` are those of the policy, and `key` is that of its raw segment.
-    fn new(policy: &RetentionPolicy, tables: &'t mut [LazyTable<'a>], key: SegmentKey, span: Span) -> Self {
-        let (raw, of_tiers) = tables.split_first_mut().expect("a policy has a table for raw samples");
-        let is_enabled = |(tier, _): &(Tier, _)| policy.enabled_tiers(span).any(|enabled| enabled == *tier);
-        let writer = |(tier, table)| {
-            let key = SegmentKey { segment: tier_number(tier, key.segment), ..key };
-            (tier, SegmentWriter::new(table, key, span))
-        };
-
-        Self {
-            raw: SegmentWriter::new(raw, key, span),
-            tier_data: Tier::ALL.into_iter().zip(of_tiers).filter(is_enabled).map(writer).collect(),
-            has_sketches: policy.has_sketches && span == Span::Day,
-        }
-    }
-
-    fn finish(self, compacted: &mut Replacement) -> Result<(), StorageError> {
-        let tier_data = self.tier_data.into_iter().map(|(tier, writer)| {
-            Ok(TierSegment { tier, segment: Arc::new(writer.finish_even_if_empty()?) })
-        });
-        let tier_data = tier_data.collect::<Result<Vec<_>, StorageError>>()?;
-        if let Some(mut all) = self.raw.finish()? {
-            all.flags.has_sketches = self.has_sketches;
-            compacted.added.push(Arc::new(all));
-            compacted.tiers_added.extend(tier_data);
-        }
-        Ok(())
-    }
-}
-
 /// The output of a group of shards.
 struct CompactedGroup {
     /// One for each shard.
@@ -528,7 +488,7 @@ fn compact_shard(
         mask: TombstoneMask::new(&input.tombstones, segment),
         reader: store.rocks.segment_reader(segment, CacheHint::ReadOnce),
     }));
-    let (mut columns, mut tier_data) = (SeriesColumns::default(), DownsampledSamples::default());
+    let mut columns = SeriesColumns::default();
     let mut metric = CounterNameCache::default();
     // A series that was evicted and came back has several ordinals. It keeps all of them, so that it can be
     // found by any of them.
@@ -541,29 +501,23 @@ fn compact_shard(
         let unchanged = read_series(store, input, &mut sources, same, &mut columns)?;
         late_samples.apply(key, &mut columns).map_err(of_shard)?;
         let writers = &mut writers[policy_index(same[0].1)];
-        if !columns.is_empty() {
-            match unchanged.filter(|_| input.downsampled.is_empty()) {
-                Some(chunks) => writers.raw.push_encoded(key, same[0].1, Samples::of(&columns), &chunks)?,
-                None => writers.raw.push(key, same[0].1, Samples::of(&columns))?,
-            }
-            same[1..].iter().for_each(|(_, ordinal)| writers.raw.add_ordinal(*ordinal));
+        if columns.is_empty() {
+            continue;
         }
-        let histograms = &columns.histograms;
-        for (tier, writer) in &mut writers.tier_data {
-            let mut part = 0;
-            if !columns.timestamps.is_empty() {
-                let is_counter = metric.is_counter(store, &input.shard, same[0]).map_err(of_shard)?;
-                let traits = SeriesTraits { is_counter, has_sketches: writers.has_sketches };
-                tier_data.downsample(*tier, traits, &columns.timestamps, &columns.values);
-                part = writer.push_downsampled((key, part), same[0].1, &tier_data)?;
-            }
-            if !histograms.timestamps.is_empty() {
-                tier_data.downsample_histograms(*tier, &histograms.timestamps, &histograms.values);
-                writer.push_downsampled((key, part), same[0].1, &tier_data)?;
-            }
-            if !columns.is_empty() {
-                same[1..].iter().for_each(|(_, ordinal)| writer.add_ordinal(*ordinal));
-            }
+        let samples = Samples::of(&columns);
+        match unchanged.filter(|_| input.downsampled.is_empty()) {
+            Some(chunks) => writers.raw.push_encoded(key, same[0].1, samples, &chunks)?,
+            None => writers.raw.push(key, same[0].1, samples)?,
+        }
+        same[1..].iter().for_each(|(_, ordinal)| writers.raw.add_ordinal(*ordinal));
+        if writers.has_tiers() {
+            let is_counter = metric.is_counter(store, &input.shard, same[0]).map_err(of_shard)?;
+            writers.push_tiers(
+                key,
+                &Vec::from_iter(same.iter().map(|(_, ordinal)| *ordinal)),
+                samples,
+                is_counter,
+            )?;
         }
     }
     let mut compacted = Replacement::default();

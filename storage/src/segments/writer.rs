@@ -3,6 +3,7 @@
 //! Flushes and compactions both write through this file, so a segment's bytes depend only on its samples.
 //! Series come in the order of their [`SeriesKey`].
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -115,25 +116,27 @@ impl PeriodChecksums {
 
     pub(crate) fn add(&mut self, series: SeriesKey, samples: Samples<'_>) {
         let hash = SeriesHash::of(series.fingerprint());
-        self.add_hashes(hash.floats(samples.floats));
-        self.add_hashes(hash.histograms(samples.histograms));
+        let (floats, histograms) = (samples.floats, samples.histograms);
+        let sum = |all: u64, (_, hash): (i64, u64)| all.wrapping_add(hash);
+        self.add_sums(floats.0, |at| hash.floats((&floats.0[at.clone()], &floats.1[at])).fold(0, sum));
+        self.add_sums(histograms.0, |at| {
+            hash.histograms((&histograms.0[at.clone()], &histograms.1[at])).fold(0, sum)
+        });
     }
 
-    /// The hashes must ascend by timestamp.
-    fn add_hashes(&mut self, hashes: impl Iterator<Item = (i64, u64)>) {
+    /// The timestamps must ascend. `sum_of` sums the hashes of the samples at some positions.
+    fn add_sums(&mut self, timestamps: &[i64], sum_of: impl Fn(Range<usize>) -> u64) {
         let length = self.span.checksum_ms();
         let period_of = |offset: i64| usize::try_from(offset / length).expect("samples lie in the span");
         self.sums.resize(period_of(self.span.ms()), None);
 
-        let mut period = 0;
-        let mut end = i64::MIN;
-        for (timestamp, hash) in hashes {
-            if timestamp >= end {
-                period = period_of(timestamp - self.start);
-                end = timestamp - (timestamp - self.start) % length + length;
-            }
-            let sum = self.sums[period].get_or_insert(0);
-            *sum = sum.wrapping_add(hash);
+        let mut from = 0;
+        while let Some(first) = timestamps.get(from) {
+            let end = first - (first - self.start) % length + length;
+            let to = from + timestamps[from..].iter().take_while(|time| **time < end).count();
+            let sum = self.sums[period_of(first - self.start)].get_or_insert(0);
+            *sum = sum.wrapping_add(sum_of(from..to));
+            from = to;
         }
     }
 

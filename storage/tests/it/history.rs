@@ -217,11 +217,11 @@ fn hosts_count_only_once_they_have_recent_samples() {
     assert_eq!(engine.hosts(&tenant("t")), 1);
     drop(engine);
 
-    // One host continues its series, and one begins another.
+    // One host continues its series, and one begins another. Then the limit rejects both kinds.
     let engine = open_with_limit();
     assert_eq!(engine.hosts(&tenant("t")), 1);
-    let recent = [("load", "a"), ("up", "b"), ("up", "c")];
-    assert_eq!(recent.map(|(metric, host)| write(&engine, &of_host(metric, host, today))), [0, 0, 1]);
+    let recent = [("load", "a"), ("up", "b"), ("up", "c"), ("load", "d")];
+    assert_eq!(recent.map(|(metric, host)| write(&engine, &of_host(metric, host, today))), [0, 0, 1, 1]);
     assert_eq!(engine.hosts(&tenant("t")), 3);
 }
 

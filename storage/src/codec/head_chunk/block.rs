@@ -18,30 +18,43 @@ pub(crate) struct HeadBlock {
     count: u16,
 }
 
-#[derive(Default)]
-struct Buffers {
-    values: Vec<f64>,
-    encoded: Vec<u8>,
-    scratch: Scratch,
-}
-
 thread_local! {
-    static BUFFERS: RefCell<Buffers> = RefCell::default();
+    static VALUES: RefCell<Vec<f64>> = RefCell::default();
+    static ENCODER: RefCell<(Vec<u8>, Scratch)> = RefCell::default();
 }
 
 impl HeadBlock {
     /// The block of a chunk that has samples.
     pub(crate) fn of(chunk: &HeadChunk) -> Self {
-        let (first_ms, last_ms) = chunk.bounds().expect("the chunk has samples");
-        BUFFERS.with_borrow_mut(|Buffers { values, encoded, scratch }| {
+        VALUES.with_borrow_mut(|values| {
             values.resize(chunk.len(), 0.0);
             chunk.encoded().decode_values(values);
+            Self::new(chunk, values)
+        })
+    }
+
+    /// The blocks of samples whose timestamps strictly ascend.
+    pub(crate) fn all_of(timestamps: &[i64], mut values: &[f64]) -> Vec<Self> {
+        let (mut blocks, mut times) = (Vec::new(), HeadChunk::default());
+        while !values.is_empty() {
+            times.clear();
+            let rest = &timestamps[timestamps.len() - values.len()..];
+            let count = rest.iter().take_while(|time| times.append(**time, 0.0)).count();
+            blocks.push(Self::new(&times, &values[..count]));
+            values = &values[count..];
+        }
+        blocks
+    }
+
+    fn new(times: &HeadChunk, values: &[f64]) -> Self {
+        let (first_ms, last_ms) = times.bounds().expect("the chunk has samples");
+        ENCODER.with_borrow_mut(|(encoded, scratch)| {
             encoded.clear();
             encode_values(values, Effort::Fast, scratch, encoded);
 
             let value_bytes = u16::try_from(encoded.len()).expect("a chunk has few values");
-            let buffer = [encoded, chunk.encoded_times()].concat().into();
-            Self { buffer, first_ms, last_ms, value_bytes, count: chunk.count }
+            let buffer = [encoded, times.encoded_times()].concat().into();
+            Self { buffer, first_ms, last_ms, value_bytes, count: times.count }
         })
     }
 

@@ -159,9 +159,9 @@ impl Head {
                 if segment.checksums.is_some() { sums.fold(0, u64::wrapping_add) } else { segment.samples };
             (segment.key.window.start()..segment.end(), sum)
         });
-        let of_heads = self.sums_in_memory().flat_map(MinuteSums::iter);
+        let of_heads = self.sums_in_memory().flat_map(MinuteSums::windows);
         let of_heads =
-            of_heads.filter_map(|(minute, sum)| Window::of(minute).map(|at| (at.start()..at.end(), sum)));
+            of_heads.filter_map(|(start, sum)| Window::of(start).map(|at| (at.start()..at.end(), sum)));
         for (range, sum) in of_segments.chain(of_heads) {
             let (end, all) = periods.entry(range.start).or_insert((range.end, 0));
             (*end, *all) = (range.end.max(*end), all.wrapping_add(sum));
@@ -188,7 +188,10 @@ impl Head {
 
     /// The windows that have samples in memory.
     pub(crate) fn windows(&self) -> BTreeSet<Window> {
-        self.sums_in_memory().flat_map(MinuteSums::iter).filter_map(|(start, _)| Window::of(start)).collect()
+        self.sums_in_memory()
+            .flat_map(MinuteSums::windows)
+            .filter_map(|(start, _)| Window::of(start))
+            .collect()
     }
 }
 

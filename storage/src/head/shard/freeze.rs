@@ -9,7 +9,7 @@ use crate::auxiliary::AuxiliaryRow;
 use crate::head::activity::{Eviction, IdleThreshold};
 use crate::head::histograms::HistogramBuffers;
 use crate::head::samples::HeadSamples;
-use crate::segments::keys::{Segment, SeriesRow};
+use crate::segments::keys::{Segment, SeriesRow, Span, TierSegment};
 
 /// The number of series rows that are built per acquisition of the index lock.
 const ROWS_PER_LOCK: usize = 1024;
@@ -110,15 +110,27 @@ impl Shard {
     }
 
     /// Completes a durable flush: its segments replace the frozen head, atomically for readers.
-    pub(crate) fn finish_flush(&self, frozen: &FrozenHead, segments: Vec<Arc<Segment>>) {
+    pub(crate) fn finish_flush(
+        &self,
+        frozen: &FrozenHead,
+        segments: Vec<Arc<Segment>>,
+        tier_data: Vec<TierSegment>,
+    ) {
         let mut head = self.lock_for_disk_change();
         head.flushing = None;
         head.corrections.add(frozen.samples.sums.iter());
         let written = segments.iter().flat_map(|segment| segment.timed_checksums());
         head.corrections.add(written.map(|(start, sum)| (start, sum.wrapping_neg())));
+        for day in segments.iter().filter(|segment| segment.span != Span::Window) {
+            // It has no checksums of minutes.
+            head.corrections.forget(day.key.window.start(), day.end() - 1);
+        }
         head.histograms.finish_flush();
         head.persisted = head.persisted.max(frozen.ordinals);
         head.evicted -= &frozen.evicted;
+        if !tier_data.is_empty() {
+            TierSegment::replace(Arc::make_mut(&mut head.tier_data), &[], tier_data);
+        }
         let live = Arc::make_mut(&mut head.segments);
         live.extend(segments);
         live.sort_unstable_by_key(|segment| segment.key);

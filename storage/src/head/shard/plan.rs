@@ -12,6 +12,9 @@ use crate::head::recent_writes::BatchSums;
 use crate::head::series_quota::{SeriesQuota, UnstoredSeries};
 use crate::wal::AppendPlan;
 
+/// A series with this many old samples in one batch is summed as a backfill.
+const BACKFILL_SAMPLES_MIN: usize = 120;
+
 impl Head {
     /// Decides which parts of the batch to store, and sums the hashes of their samples. Does not modify the
     /// head.
@@ -58,8 +61,22 @@ impl Head {
             let histogram_range = histograms_at..histograms_at + own_histograms;
             histograms_at = histogram_range.end;
             let own_labels = labels.next_if(|(i, _)| *i == index).map(|(_, labels)| labels);
+            let newest_ms = || {
+                let histogram_times = &batch.histograms.timestamps[histogram_range.clone()];
+                batch.timestamps[range.clone()].iter().chain(histogram_times).max().copied()
+            };
             let ordinal = match self.series_refs.get_next(fingerprint.0, &mut next) {
-                Some(known) if belongs_to(index, known.tenant) => known.ordinal,
+                Some(known) if belongs_to(index, known.tenant) => {
+                    if self.backfill.contains(known.ordinal)
+                        && newest_ms().is_some_and(|newest_ms| quota.is_live(newest_ms))
+                        && let Some(series) = known_series.get(known.ordinal)
+                        && let Err(limit) = quota.admit_as_live(&series.labels())
+                    {
+                        unstored.rejected.push((index, limit));
+                        continue;
+                    }
+                    known.ordinal
+                }
                 Some(_) => {
                     let tenant = batch.tenant_of(index as usize);
                     let reason = format!("series {fingerprint} does not belong to tenant {tenant}");
@@ -68,10 +85,7 @@ impl Head {
                 None => match (new_ordinals.get(fingerprint), own_labels) {
                     (Some(ordinal), _) => *ordinal,
                     (None, Some(labels)) => {
-                        let times = batch.timestamps[range.clone()].iter();
-                        let newest_ms =
-                            times.chain(&batch.histograms.timestamps[histogram_range.clone()]).max();
-                        if let Err(limit) = quota.admit(labels, newest_ms.copied()) {
+                        if let Err(limit) = quota.admit(labels, newest_ms()) {
                             unstored.rejected.push((index, limit));
                             continue;
                         }
@@ -90,7 +104,13 @@ impl Head {
             };
             let series = SeriesHash::of(*fingerprint);
             if !range.is_empty() {
-                sums.extend(series.floats((&batch.timestamps[range.clone()], &batch.values[range.clone()])));
+                let hashes = series.floats((&batch.timestamps[range.clone()], &batch.values[range.clone()]));
+                if range.len() >= BACKFILL_SAMPLES_MIN && !newest_ms().is_some_and(|time| quota.is_live(time))
+                {
+                    sums.extend_by_backfill(hashes);
+                } else {
+                    sums.extend(hashes);
+                }
                 plan.series.push((ordinal, range));
             }
             if !histogram_range.is_empty() {

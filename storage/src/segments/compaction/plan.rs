@@ -24,7 +24,7 @@ pub(super) const SEGMENTS_MAX: usize = 4;
 /// this time.
 pub(super) const GRACE_MS: i64 = WINDOW_MS / 2;
 /// Late samples are compacted into their day once they reach one in this many of the day's samples.
-const LATE_SHARE: u64 = 20;
+pub(crate) const LATE_SHARE: u64 = 20;
 /// Tables are rewritten without dropped shards once those hold one sample for this many other samples.
 const DROPPED_SHARE: u64 = 4;
 /// A day with more imported segments in one shard is compacted even while the import continues.
@@ -43,6 +43,8 @@ const COMBINED_SERIES_MAX: u64 = 4 * FRAGMENT_SERIES;
 pub(crate) struct PlannedCompaction {
     pub(super) scope: CompactionScope,
     pub(super) shards: Vec<ShardId>,
+    /// The number of samples in these shards.
+    pub(crate) samples: u64,
 }
 
 /// The criterion that selects scopes for compaction.
@@ -81,7 +83,7 @@ pub(crate) fn plan(store: &Store, trigger: CompactionTrigger<'_>) -> Vec<Planned
     let quarantine = store.quarantine.lock().clone();
     let hidden = scopes_with_hidden_samples(store, &shards, trigger);
 
-    let mut inputs: BTreeMap<CompactionScope, BTreeMap<ShardId, usize>> = BTreeMap::new();
+    let mut inputs: BTreeMap<CompactionScope, BTreeMap<ShardId, (usize, u64)>> = BTreeMap::new();
     for shard in &shards {
         // A table is removed once no shard needs it. So if it has hidden samples, all of its shards are rewritten;
         // otherwise the space would not be freed.
@@ -92,17 +94,23 @@ pub(crate) fn plan(store: &Store, trigger: CompactionTrigger<'_>) -> Vec<Planned
 
         let (segments, _) = shard.segments_and_tombstones();
         for scope in scopes.into_iter().filter(|scope| !quarantine.contains(&(shard.id, *scope))) {
-            inputs.entry(scope).or_default().insert(shard.id, days::within(&segments, scope).len());
+            let own = days::within(&segments, scope);
+            let samples = own.iter().map(|segment| segment.samples).sum();
+            inputs.entry(scope).or_default().insert(shard.id, (own.len(), samples));
         }
     }
 
     let mut inputs = Vec::from_iter(inputs.into_iter().rev());
     inputs.sort_by_cached_key(|(scope, segments)| {
-        (scope.span != Span::Window, Reverse(segments.values().copied().max()))
+        (scope.span != Span::Window, Reverse(segments.values().map(|(count, _)| *count).max()))
     });
     inputs
         .into_iter()
-        .map(|(scope, segments)| PlannedCompaction { scope, shards: segments.into_keys().collect() })
+        .map(|(scope, segments)| PlannedCompaction {
+            scope,
+            samples: segments.values().map(|(_, samples)| samples).sum(),
+            shards: segments.into_keys().collect(),
+        })
         .collect()
 }
 

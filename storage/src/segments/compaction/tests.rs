@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 use proptest::prelude::*;
 use saturn_model::{
     Buckets, CardinalityFilter, Fingerprint, Histogram, Labels, QueryWindows, STALE_NAN_BITS, Sample,
-    Selection, ShardBatch, ShardId, TenantId, TimestampMs,
+    Selection, ShardBatch, ShardId, TenantId, Tier, TimestampMs,
 };
 
 use super::plan::*;

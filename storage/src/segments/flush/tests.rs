@@ -90,9 +90,9 @@ fn a_crash_after_any_step_loses_nothing() {
     assert_eq!(samples(&engine), before);
     let live = segments.iter().map(|s| &**s);
     let rows = (Vec::new(), taken.iter().flat_map(|(_, taken)| &taken.auxiliary));
-    store.rocks.commit(live, taken.iter().map(resident), rows, Some(replay_from)).expect("committed");
+    store.rocks.commit((live, &[]), taken.iter().map(resident), rows, Some(replay_from)).expect("committed");
     crash("committed");
-    shard.finish_flush(&taken[0].1, segments);
+    shard.finish_flush(&taken[0].1, segments, Vec::new());
     assert_eq!(samples(&engine), before);
     store.wal().remove_below(replay_from).expect("removed");
     crash("removed");
@@ -152,9 +152,9 @@ fn removing_an_orphan_spares_the_live_files_that_it_spans() {
             .begin_flush(Eviction::Idle(IdleThreshold { now_ms: 0, after: Duration::ZERO }))
             .expect("there is something to flush"),
     )];
-    store.rocks.write_series(std::iter::empty(), std::iter::empty(), 3).expect("written");
-    let Tables { paths, .. } = write_tables(store, &taken, 2).expect("written");
-    assert_eq!(paths.len(), 100);
+    store.rocks.write_series(std::iter::empty(), std::iter::empty(), 1 + 2 * NUMBERS).expect("written");
+    let Tables { paths, .. } = write_tables(store, &taken, 1 + NUMBERS).expect("written");
+    assert_eq!(paths.len(), 8 + 4 * 2 + 4, "eight days, two tiers of four of them, and four windows");
     store.rocks.ingest(paths).expect("ingested");
     copy_dir(&live, &crashed);
     for _ in 0..2 {
