@@ -35,6 +35,11 @@ use crate::rejections::Rejections;
 /// Approximate size of a series with one sample in a request.
 const SERIES_BYTES: usize = 200;
 
+/// The thresholds of [`Batches::is_history`]. The backlog of a live client has fewer samples of each series.
+const HISTORY_SAMPLES_MIN: usize = 10_000;
+const HISTORY_SAMPLES_PER_SERIES_MIN: usize = 120;
+const HISTORY_AGE_MS: i64 = 3_600_000;
+
 /// An unused fingerprint is evicted after one to two of these periods.
 const FINGERPRINT_IDLE_PERIOD: Duration = Duration::from_secs(300);
 
@@ -185,6 +190,15 @@ impl Batches {
         latest.max().copied().map(TimestampMs)
     }
 
+    /// Whether the request copies history: it has many samples of each series, and all of them are old.
+    pub(crate) fn is_history(&self, now_ms: i64) -> bool {
+        let total =
+            |of: fn(&ShardBatch) -> usize| self.shards.iter().map(|write| of(&write.batch)).sum::<usize>();
+        let samples = total(ShardBatch::sample_count);
+        samples >= HISTORY_SAMPLES_MIN.max(HISTORY_SAMPLES_PER_SERIES_MIN * total(ShardBatch::series_count))
+            && self.newest().is_some_and(|newest| newest.0 < now_ms - HISTORY_AGE_MS)
+    }
+
     /// Whether each series has its own tenant.
     pub(crate) fn is_shared(&self) -> bool {
         self.shards.iter().any(|write| write.batch.is_shared())
@@ -287,10 +301,15 @@ struct CurrentSeries<'a, 'b> {
 
 impl CurrentSeries<'_, '_> {
     /// Returns the batch for a timestamp, after adding the series to it if necessary.
+    #[inline]
     fn batch(&mut self, time: TimestampMs) -> &mut ShardBatch {
-        if let Some((_, at)) = self.last.filter(|(times, _)| times.contains(&time.0)) {
-            return &mut self.writes.batches[at].0;
+        match self.last {
+            Some((times, at)) if times.contains(&time.0) => &mut self.writes.batches[at].0,
+            _ => self.enter_batch(time),
         }
+    }
+
+    fn enter_batch(&mut self, time: TimestampMs) -> &mut ShardBatch {
         let (times, shards) = self.shards.generation_at(time.0);
         let at = self.writes.index_of(shards.shard_of(self.fingerprint));
         self.last = Some((times, at));

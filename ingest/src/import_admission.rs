@@ -1,4 +1,4 @@
-//! Admission control and metrics for bulk imports, which yield to live traffic.
+//! Admission control and metrics for bulk imports and writes of history, which yield to live traffic.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -93,20 +93,34 @@ impl ImportAdmission {
         tenant: &TenantId,
         live: &WriteAdmission,
     ) -> Result<ImportTurn, IngestError> {
-        let requester = Requester { tenant: tenant.clone(), is_critical: false, running_max: usize::MAX };
-        let permit =
-            self.queue.acquire(requester).await.map_err(|_| delayed("too many imports are waiting"))?;
+        let permit = self.permit(tenant).await?;
         if live.is_busy() {
             return Err(delayed("the node is busy with live samples"));
         }
+        Ok(self.begin(permit))
+    }
 
-        Ok(ImportTurn {
+    /// Waits for the turn of a write request with history.
+    pub(crate) async fn wait_for_turn(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+    ) -> Result<ImportTurn, IngestError> {
+        Ok(self.begin(self.permit(tenant).await?))
+    }
+
+    async fn permit(&self, tenant: &TenantId) -> Result<Permit, IngestError> {
+        let requester = Requester { tenant: tenant.clone(), is_critical: false, running_max: usize::MAX };
+        self.queue.acquire(requester).await.map_err(|_| delayed("too many imports are waiting"))
+    }
+
+    fn begin(self: &Arc<Self>, permit: Permit) -> ImportTurn {
+        ImportTurn {
             admission: Arc::clone(self),
             permit: Some(permit),
             begun: self.pace.begin(),
             started: Instant::now(),
             runtime: Handle::current(),
-        })
+        }
     }
 
     pub(crate) fn count_batch(&self, error: Option<&IngestError>) {

@@ -226,6 +226,10 @@ impl TenantWriter {
             self.ingest.metrics.count_age(now_ms.saturating_sub(newest.0));
         }
         self.ingest.delays.observe(&batches, now_ms);
+        let _turn = match batches.is_history(now_ms) {
+            true => Some(self.ingest.imports.wait_for_turn(&self.sender.id).await?),
+            false => None,
+        };
         self.write_unobserved(batches, labels).await
     }
 
@@ -251,10 +255,13 @@ impl TenantWriter {
             router.divert(&mut batches, &*labels).await?;
         }
 
+        let is_live = !batches.is_history(self.ingest.clock.now_ms());
         let started = Instant::now();
         let (written, rejected) =
             batches.write(&self.serving.coordinator, labels).await.map_err(IngestError::unavailable)?;
-        self.ingest.imports.pace.observe_write(started.elapsed());
+        if is_live {
+            self.ingest.imports.pace.observe_write(started.elapsed());
+        }
         own.into_iter()
             .chain(written.samples_by_tenant.keys())
             .try_for_each(|tenant| self.check_role(tenant))?;

@@ -20,6 +20,8 @@ use crate::fields::{Field, FieldReader, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
 const TAG_1_BYTES: u8 = 1 << 3 | 2;
 /// Tag of a message or string in field 2.
 const TAG_2_BYTES: u8 = 2 << 3 | 2;
+/// The size of the field that [`usual_sample`] reads.
+const USUAL_SAMPLE_BYTES: usize = 18;
 
 /// One `TimeSeries` of a request, as a slice that is decoded on demand.
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +112,11 @@ impl<'a> TimeSeries<'a> {
         let mut fields = FieldReader::new(self.bytes, self.offset);
         fields.at = end;
         loop {
+            while let [TAG_2_BYTES, 16, rest @ ..] = &self.bytes[fields.at..]
+                && rest.len() >= 16
+            {
+                fields.at += USUAL_SAMPLE_BYTES;
+            }
             match fields.next().ok()? {
                 Some(Field::Bytes(1, _)) => return None,
                 Some(_) => {}
@@ -170,16 +177,8 @@ impl<'a> TimeSeries<'a> {
         let mut contents = SeriesContents::default();
         let mut fields = FieldReader::new(self.bytes, self.offset);
         fields.at = short_labels_end(self.bytes);
-        while let Some(field) = fields.next()? {
-            match field {
-                Field::Bytes(2, bytes) => visit(walk_sample(bytes, fields.offset_of(bytes))?),
-                Field::Bytes(3, _) => contents.exemplars += 1,
-                Field::Bytes(4, _) => contents.histograms += 1,
-                Field::Varint(1..=4, _) | Field::Fixed64(1..=4, _) => {
-                    return Err(fields.malformed("wrong wire type for a time series field"));
-                }
-                _ => {}
-            }
+        while let Some(sample) = next_sample(self.bytes, &mut fields, &mut contents)? {
+            visit(sample);
         }
         Ok(contents)
     }
@@ -287,6 +286,47 @@ fn walk_label(bytes: &[u8], offset: usize) -> Result<(&str, &str), WireError> {
         (Ok(name), Ok(value)) => Ok((name, value)),
         _ => Err(WireError::Malformed { what: "label is not valid UTF-8", at: offset }),
     }
+}
+
+/// Reads the fields of a series up to its next sample, and counts the others.
+#[inline]
+fn next_sample(
+    series: &[u8],
+    fields: &mut FieldReader<'_>,
+    contents: &mut SeriesContents,
+) -> Result<Option<Sample>, WireError> {
+    if let Some(sample) = usual_sample(&series[fields.at..]) {
+        fields.at += USUAL_SAMPLE_BYTES;
+        return Ok(Some(sample));
+    }
+    while let Some(field) = fields.next()? {
+        match field {
+            Field::Bytes(2, bytes) => return walk_sample(bytes, fields.offset_of(bytes)).map(Some),
+            Field::Bytes(3, _) => contents.exemplars += 1,
+            Field::Bytes(4, _) => contents.histograms += 1,
+            Field::Varint(1..=4, _) | Field::Fixed64(1..=4, _) => {
+                return Err(fields.malformed("wrong wire type for a time series field"));
+            }
+            _ => {}
+        }
+    }
+    Ok(None)
+}
+
+/// The fast path for a sample field with a value and a timestamp of six bytes, which covers the years 1971 to 2109.
+#[inline]
+fn usual_sample(fields: &[u8]) -> Option<Sample> {
+    const VALUE_TAG: u8 = 1 << 3 | 1;
+    const TIME_TAG: u8 = 2 << 3;
+
+    let field: &[u8; USUAL_SAMPLE_BYTES] = fields.first_chunk()?;
+    let [TAG_2_BYTES, 16, VALUE_TAG, value @ .., TIME_TAG, _, _, _, _, _, _] = field else { return None };
+    let varint = u64::from_le_bytes(*field.last_chunk()?) >> 16;
+    let timestamp = (0..6).fold(0, |time, byte| time | varint >> byte & 0x7f << (7 * byte));
+    (varint & 0x8080_8080_8080 == 0x0080_8080_8080).then(|| Sample {
+        timestamp: TimestampMs(timestamp.cast_signed()),
+        value: f64::from_le_bytes(*value),
+    })
 }
 
 pub(crate) fn walk_sample(bytes: &[u8], offset: usize) -> Result<Sample, WireError> {
@@ -428,7 +468,7 @@ mod tests {
     fn any_request() -> impl Strategy<Value = PbRequest> {
         // Some labels are too long for the fast path.
         let label = ("\\PC{0,9}", "\\PC{0,9}|\\PC{90,130}").prop_map(|(name, value)| PbLabel { name, value });
-        let sample = (any::<i64>(), any::<u64>())
+        let sample = (prop_oneof![any::<i64>(), 0_i64..1 << 43], any::<u64>())
             .prop_map(|(timestamp, bits)| PbSample { value: f64::from_bits(bits), timestamp });
         let series = (proptest::collection::vec(label, 0..5), proptest::collection::vec(sample, 0..5))
             .prop_map(|(labels, samples)| PbSeries { labels, samples });

@@ -43,14 +43,17 @@ struct BitReader<'a> {
 }
 
 impl BitReader<'_> {
-    #[inline]
+    #[inline(always)]
     fn take(&mut self, count: u32) -> Option<u64> {
         if let (1..=56, Some(word)) = (count, self.bytes.get(self.at / 8..)?.first_chunk()) {
             let bits = u64::from_be_bytes(*word) << (self.at % 8) >> (64 - count);
             self.at += count as usize;
             return Some(bits);
         }
+        self.take_bytewise(count)
+    }
 
+    fn take_bytewise(&mut self, count: u32) -> Option<u64> {
         let end = self.at + count as usize;
         let bytes = self.bytes.get(self.at / 8..end.div_ceil(8))?;
         let wide = bytes.iter().fold(0_u128, |wide, byte| wide << 8 | u128::from(*byte));
