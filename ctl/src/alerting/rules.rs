@@ -55,7 +55,7 @@ Exits with code 3 if there are warnings.")]
     Live(live::LiveCommand),
     /// Evaluate stored recording rules over a past range, and replace their results.
     #[command(after_help = "\
-It is safe to interrupt and repeat. Existing samples are not deleted.
+It is safe to interrupt and repeat. Earlier results stay where their input is incomplete.
 
 Example:
   saturnctl rules backfill web latency --last 7d")]

@@ -7,6 +7,7 @@
 //! - [`Histogram`]: a native histogram sample.
 //! - [`ShardBatch`]: the samples of a write request for one shard.
 //! - [`Matcher`], [`Selection`], [`SeriesColumns`]: the series that a query selects, and their samples.
+//! - [`OverlapRule`], [`SeriesRevision`]: how new samples fill the gaps of stored ones, or replace them.
 //! - [`Exemplar`], [`MetricMetadata`]: data that accompanies samples.
 //! - [`Cardinality`]: series counts, in total and per label.
 //! - [`MemoryPool`]: the memory limit of all requests together; [`SampleBudget`]: the limit of one query
@@ -70,11 +71,13 @@ pub use memory::{MemoryPool, MemoryReservation, OutOfMemory};
 pub use metadata::{MetricMetadata, MetricType};
 pub use sample::retraction::{RETRACTION_BITS, is_retraction};
 pub use sample::stale::{STALE_NAN_BITS, is_stale_nan};
-pub use sample::{Sample, TimestampMs, WINDOW_MS, float_beats_histogram, resolve, resolve_histograms};
+pub use sample::{
+    Sample, SampleValue, TimestampMs, WINDOW_MS, float_beats_histogram, resolve, resolve_histograms,
+};
 pub use series::{
-    GapAggregate, HistogramColumns, OmittedSamples, Overlap, OverlapRule, QueryWindows, Resolution,
-    Resolutions, SampleTimes, Selection, SelectionEstimate, SeriesColumns, ShardHashes, Sketch, UnreadRange,
-    merge_columns, merge_histograms, union_pieces,
+    Cell, GapAggregate, HistogramColumns, OmittedSamples, Overlap, OverlapRule, QueryWindows, Resolution,
+    Resolutions, SampleTimes, Selection, SelectionEstimate, SeriesColumns, SeriesRevision, ShardHashes,
+    Sketch, UnreadRange, merge_columns, merge_histograms, union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};
 pub use tenant_selector::TenantSelector;

@@ -21,6 +21,15 @@ pub const WINDOW_MS: i64 = 2 * 3600 * 1000;
 #[serde(transparent)]
 pub struct TimestampMs(pub i64);
 
+/// The value of a sample.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SampleValue {
+    /// A float.
+    Float(f64),
+    /// A native histogram.
+    Histogram(Arc<Histogram>),
+}
+
 /// One value at one time. The value's bits are data: NaN payloads and stale markers are kept.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {

@@ -13,11 +13,13 @@ use crate::{
 
 mod omitted;
 mod overlap;
+mod revision;
 mod sketch;
 mod union;
 
 pub use omitted::{GapAggregate, OmittedSamples, QueryWindows, Resolution, Resolutions, UnreadRange};
 pub use overlap::{Overlap, OverlapRule};
+pub use revision::{Cell, SeriesRevision};
 pub use sketch::Sketch;
 pub use union::{SampleTimes, union_pieces};
 

@@ -61,7 +61,15 @@ pub(crate) enum AlertingRequest {
     Watch(Vec<MetricWatch>),
     /// To the leader of the shard that evaluates a recomputed group: backfills it between two evaluation times. Returns a
     /// [`Reply`] with the number of samples of each rule, or with `None` if the caller should run an ordinary backfill.
-    Backfill { name: GroupName, version: u64, first: TimestampMs, last: TimestampMs },
+    Backfill {
+        name: GroupName,
+        version: u64,
+        first: TimestampMs,
+        last: TimestampMs,
+        /// Whether to omit the ratios of an SLO.
+        #[serde(default)]
+        only_events: bool,
+    },
 }
 
 /// Selects either the history events or the annotations of a tenant in a time range.

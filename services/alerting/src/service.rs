@@ -396,11 +396,11 @@ impl Alerting {
                 let serving = self.client.state.serving()?;
                 encode_json(&Vec::from_iter(watches.iter().map(|watch| serving.replica.watch(watch))))
             }
-            AlertingRequest::Backfill { name, version, first, last } => {
+            AlertingRequest::Backfill { name, version, first, last, only_events } => {
                 let leader = self.leader_for(call)?;
                 let evaluator =
                     leader.evaluator(&name, version).ok_or(AlertingError::Loading(leader.shard()))?;
-                let outcome = evaluator.backfill_for_user(first, last).await.map_err(|error| {
+                let outcome = evaluator.backfill_for_user(first, last, only_events).await.map_err(|error| {
                     let (status, message) = error.into_plain();
                     Rejection { status: status.as_u16(), message }
                 });

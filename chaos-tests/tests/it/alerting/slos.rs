@@ -219,6 +219,15 @@ async fn a_past_period_is_computed_and_only_the_failing_route_fires() -> Result<
     cluster.saturnctl(0, &["slo", "load", &file.display().to_string()])?;
     backfilled(&endpoint, 1).await?;
 
+    // The events then cover the start of the past period, but not all of it.
+    let stored = endpoint.data("/api/v1/slos", &[]).await?["slos"][0].take();
+    let id = format!(
+        "{}/{}",
+        stored["service"].as_str().context("service")?,
+        stored["name"].as_str().context("name")?
+    );
+    cluster.saturnctl(0, &["rules", "backfill", "saturn:slos", &id, "--start=-102m", "--end=-98m"])?;
+
     let time = (now / 1000 - 40 * 60).to_string();
     let past = endpoint.get("/api/v1/slos", &[("time", &time)]).await?;
     let past: Value = serde_json::from_str(&past.text)?;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::live::{as_rule_file, path};
 use crate::api::{ApiClient, ApiError, TenantArg};
 use crate::terminal::exit::Exit;
-use crate::terminal::output::Output;
+use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::progress::Progress;
 use crate::terminal::table::pluralize;
 use crate::time::{DefaultRange, RangeArgs, rfc3339, unix_seconds};
@@ -41,6 +41,8 @@ pub(crate) struct BackfillArgs {
 struct BackfillStep {
     evaluations: u64,
     samples: u64,
+    #[serde(default)]
+    kept: u64,
     /// The start of the next request, in Unix seconds.
     next: Option<f64>,
 }
@@ -69,7 +71,12 @@ pub(super) async fn run(api: &ApiClient, args: &BackfillArgs, output: Output) ->
 
     let mut done: Vec<BackfilledGroup> = Vec::new();
     for part in parts {
-        let totals = backfill_part(api, args, part, start..=end).await?;
+        if args.namespace == SLO_NAMESPACE {
+            // The first ratios read the events of a whole period.
+            let before = (start - longest_period_ms(api, args, &part.group).await?).max(0)..=start;
+            backfill_part(api, args, &part, before, true).await?;
+        }
+        let totals = backfill_part(api, args, &part, start..=end, false).await?;
         match done.iter_mut().find(|earlier| earlier.group == totals.group) {
             Some(earlier) => earlier.samples += totals.samples,
             None => done.push(totals),
@@ -107,14 +114,30 @@ async fn ordered_parts(api: &ApiClient, args: &BackfillArgs) -> anyhow::Result<V
     Ok(ordered.into_iter().map(|part| Part { group: part.group.name.clone(), rule: part.rule }).collect())
 }
 
+/// The length of an SLO's period, which for a calendar varies by up to a day and an hour.
+async fn longest_period_ms(api: &ApiClient, args: &BackfillArgs, id: &str) -> anyhow::Result<i64> {
+    let (service, name) = id.split_once('/').unwrap_or((id, ""));
+    let filter = [("service", service.to_owned()), ("name", name.to_owned())];
+    let slo = api.get("/api/v1/slos", args.tenant.name(), &filter).await?.data["slos"][0].take();
+    let margin_seconds = if slo["periodStart"].is_null() { 0 } else { 25 * 3600 };
+    Ok((slo["periodSeconds"].as_i64().unwrap_or(0) + margin_seconds) * 1000)
+}
+
 async fn backfill_part(
     api: &ApiClient,
     args: &BackfillArgs,
-    Part { group, rule }: Part,
+    Part { group, rule }: &Part,
     range: RangeInclusive<i64>,
+    only_events: bool,
 ) -> anyhow::Result<BackfilledGroup> {
     let (name, mut progress) = (format!("{}/{group}", args.namespace), Progress::start());
-    let mut totals = BackfilledGroup { namespace: args.namespace.clone(), group, evaluations: 0, samples: 0 };
+    let mut totals = BackfilledGroup {
+        namespace: args.namespace.clone(),
+        group: group.clone(),
+        evaluations: 0,
+        samples: 0,
+    };
+    let mut kept = 0;
     let (mut next, mut succeeded) = (Some(*range.start()), Instant::now());
     while let Some(start) = next {
         let [done, all] =
@@ -131,6 +154,7 @@ async fn backfill_part(
             ("end", unix_seconds(*range.end())),
         ];
         form.extend(rule.map(|position| ("rule", position.to_string())));
+        form.extend(only_events.then(|| ("events", "true".to_owned())));
         let response = match api.query("/api/v1/alerting/backfill", args.tenant.name(), &form).await {
             Err(error)
                 if error.downcast_ref().is_some_and(ApiError::is_temporary)
@@ -146,8 +170,15 @@ async fn backfill_part(
         let step: BackfillStep = serde_json::from_value(response.data)?;
         totals.evaluations += step.evaluations;
         totals.samples += step.samples;
+        kept += step.kept;
         (next, succeeded) = (step.next.map(|seconds| (seconds * 1000.0).round() as i64), Instant::now());
     }
     progress.clear();
+    if kept > 0 {
+        print_stderr(&format!(
+            "warning: {name}: kept {} for which some input is missing; delete those that are wrong, and repeat the backfill\n",
+            pluralize(kept, "earlier result")
+        ));
+    }
     Ok(totals)
 }

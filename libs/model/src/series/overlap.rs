@@ -8,6 +8,8 @@ use crate::{SeriesColumns, is_stale_nan};
 
 /// The interval of a series with too few samples to tell.
 const DEFAULT_INTERVAL_MS: i64 = 60_000;
+/// Queries see gaps between samples that are further apart than this.
+const FOREIGN_INTERVAL_MS_MAX: i64 = 5 * 60_000;
 /// The period of the finest downsampling tier that all imports write. Coarser tiers are completed from it.
 const PERIOD_MS: i64 = 30 * 60_000;
 
@@ -141,6 +143,11 @@ impl SeriesColumns {
         times
     }
 
+    /// The usual time between two samples, in milliseconds.
+    pub fn interval_ms(&self) -> i64 {
+        median_interval(&self.value_times()).unwrap_or(DEFAULT_INTERVAL_MS)
+    }
+
     /// Whether there is a sample at this time, or it lies among omitted ones.
     fn accounts_for(&self, time: i64) -> bool {
         let columns =
@@ -156,45 +163,39 @@ impl SeriesColumns {
 struct Coverage {
     own: Vec<i64>,
     kept: Vec<i64>,
-    /// Whether each kept sample is absent from the own version, and so comes from another writer.
-    is_foreign: Vec<bool>,
+    /// The kept samples that the own version lacks, and that therefore come from another writer. Only they cover others, so
+    /// that the result stays the same once the own samples are kept too.
+    foreign: Vec<i64>,
+    /// That of the sparser version.
     interval_ms: i64,
 }
 
 impl Coverage {
     fn new(own: Vec<i64>, kept: Vec<i64>) -> Self {
-        let is_foreign = kept.iter().map(|time| own.binary_search(time).is_err()).collect();
-        let interval_ms =
-            median_interval(&own).or_else(|| median_interval(&kept)).unwrap_or(DEFAULT_INTERVAL_MS);
-        Self { own, kept, is_foreign, interval_ms }
+        let foreign = Vec::from_iter(kept.iter().copied().filter(|time| own.binary_search(time).is_err()));
+        let foreign_ms =
+            median_interval(&foreign).filter(|interval_ms| *interval_ms <= FOREIGN_INTERVAL_MS_MAX);
+        let interval_ms = median_interval(&own).max(foreign_ms).or_else(|| median_interval(&kept));
+        Self { own, kept, foreign, interval_ms: interval_ms.unwrap_or(DEFAULT_INTERVAL_MS) }
     }
 
     fn is_interleaved(&self) -> bool {
         let Some((first, last)) = self.own.first().zip(self.own.last()) else { return false };
-        self.kept
-            .iter()
-            .zip(&self.is_foreign)
-            .any(|(time, is_foreign)| *is_foreign && first < time && time < last)
+        self.foreign.iter().any(|time| first < time && time < last)
     }
 
     fn covers(&self, time: i64) -> bool {
-        let at = self.kept.partition_point(|kept| *kept < time);
-        let before = at.checked_sub(1);
-        let after = (at < self.kept.len()).then_some(at);
+        let (before, after) = self.foreign.split_at(self.foreign.partition_point(|foreign| *foreign < time));
+        let (before, after) = (before.last(), after.first());
 
         let reach_ms = match before.zip(after) {
             // No scrape is missing in between.
-            Some((before, after)) if 2 * (self.kept[after] - self.kept[before]) <= 3 * self.interval_ms => {
-                i64::MAX
-            }
+            Some((before, after)) if 2 * (after - before) <= 3 * self.interval_ms => i64::MAX,
             Some(_) => self.interval_ms / 2,
             // The writer may continue on the adjacent day. Only a sample that is about an interval away is another scrape.
             None => self.interval_ms - self.interval_ms / 50,
         };
-        before
-            .into_iter()
-            .chain(after)
-            .any(|at| self.is_foreign[at] && (self.kept[at] - time).abs() <= reach_ms)
+        before.into_iter().chain(after).any(|foreign| (foreign - time).abs() <= reach_ms)
     }
 
     /// Whether a time lies on the longer side of the kept samples of its period.
@@ -253,6 +254,16 @@ mod tests {
             assert_eq!(kept.len(), 100, "{offset}");
             assert!(added(other, &kept, OverlapRule::FillGaps).is_empty(), "{offset}");
         }
+    }
+
+    #[test]
+    fn a_sparser_writer_has_no_gaps_to_fill() {
+        let own = at((0..100).map(|n| 60 * n + 7));
+        assert!(added(own.clone(), &at((0..=20).map(|n| 300 * n)), OverlapRule::FillGaps).is_empty());
+
+        let mut hourly = at([1850, 5450]);
+        hourly.merge_raw(&at(added(own.clone(), &hourly, OverlapRule::FillGaps)));
+        assert!(hourly.len() > 90 && added(own, &hourly, OverlapRule::FillGaps).is_empty());
     }
 
     #[test]

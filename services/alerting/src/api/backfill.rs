@@ -10,6 +10,7 @@ use saturn_cluster::Reply;
 use saturn_model::TimestampMs;
 use saturn_ruler::recompute::Plan;
 use saturn_ruler::rules::{BackfillPart, Rule, RuleGroup, Schedule};
+use saturn_ruler::slo::{SLO_NAMESPACE, Slo};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -27,6 +28,8 @@ const REQUEST_TIME: Duration = Duration::from_secs(2);
 pub(super) struct BackfillProgress {
     evaluations: i64,
     samples: usize,
+    /// The earlier results that were not replaced, because their input is incomplete.
+    kept: usize,
     /// The `start` of the next request in Unix seconds, or `None` at the end.
     next: Option<f64>,
 }
@@ -36,6 +39,7 @@ struct GroupBackfill<'a> {
     stored: &'a StoredGroup,
     /// Whether the group is that of an SLO or an aggregate. Its evaluator does the work, so that it can continue totals.
     is_generated: bool,
+    only_events: bool,
 }
 
 impl GroupBackfill<'_> {
@@ -45,8 +49,13 @@ impl GroupBackfill<'_> {
             let serving = self.backfill.past.context.client.state.serving()?;
             let name = self.stored.name.clone();
             let shard = name.shard(serving.initial_shard_count(&name.tenant));
-            let request =
-                AlertingRequest::Backfill { name, version: self.stored.document.version, first, last };
+            let request = AlertingRequest::Backfill {
+                name,
+                version: self.stored.document.version,
+                first,
+                last,
+                only_events: self.only_events,
+            };
             let Reply(outcome) = serving.cluster.call_leader_json(SERVICE, shard, &request).await?;
             if let Some(samples) = outcome? {
                 return Ok(samples);
@@ -125,16 +134,20 @@ pub(super) async fn backfill(
     };
     let is_generated = plan.is_some() && !group.is_recomputed;
     let by_range = is_generated || group.can_backfill_by_range();
-    let rules = selected_rules(&group, &params, by_range && !is_generated)?;
+    let mut rules = selected_rules(&group, &params, by_range && !is_generated)?;
+    let only_events = params.flag("events")? && namespace == SLO_NAMESPACE;
+    rules.retain(|rule| !only_events || Slo::records_events(rule));
     let recorded_by_others = others.iter().flat_map(|(_, other)| other.recording_rules());
     let replacing = (!is_generated).then(|| Replacing {
         shared_metrics: recorded_by_others.map(|rule| rule.name.as_str()).collect(),
         with_feedback: group.rules_with_feedback(),
+        kept: 0.into(),
     });
     let backfill = GroupBackfill {
         backfill: Backfill { past, rules, interval_ms: step_ms, replacing },
         stored: &stored,
         is_generated,
+        only_events,
     };
     let [queries, writes] =
         [Resource::Queries, Resource::Samples].map(|resource| Charge::new(&tenant, &caller, resource));
@@ -166,5 +179,6 @@ pub(super) async fn backfill(
         batch = if by_range { next_batch_size(batch, &counts) } else { 1 };
     }
     let next = (next <= end).then(|| next.0 as f64 / 1000.0);
-    Ok(success_of(&BackfillProgress { evaluations, samples, next }, &Warnings::default()))
+    let kept = backfill.backfill.replacing.map_or(0, |replacing| replacing.kept.into_inner());
+    Ok(success_of(&BackfillProgress { evaluations, samples, kept, next }, &Warnings::default()))
 }

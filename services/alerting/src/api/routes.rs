@@ -206,6 +206,10 @@ fn rule_operations() -> AlertingRoutes {
         NAMESPACE.required(),
         GROUP.required(),
         count("rule", "The position of one rule in the group, from 0. Default: all recording rules."),
+        flag(
+            "events",
+            "Of an SLO, backfills only the events. Its ratios need those of the period before their range.",
+        ),
         time("start", "The start of the time range, or the `next` of the previous response.").required(),
         time("end", "Its end.").required(),
     ])

@@ -27,6 +27,8 @@ use crate::tenant_store::replica::{ReadConsistency, read_tenant_store};
 const QUERY_CONCURRENCY: usize = 4;
 /// The window of the reported burn rate.
 const BURN_RATE_WINDOW: &str = "1h";
+/// A request for a time up to this long ago is about the current period.
+const CURRENT_MS: i64 = 10 * 60_000;
 /// The labels that identify the recorded series of an SLO.
 const OWN_LABELS: [&str; 4] = ["sloth_id", "sloth_service", "sloth_slo", SLI_LABEL];
 
@@ -59,7 +61,8 @@ struct SloStatus {
     state: SloState,
     /// Whether the SLI is evaluated over each window, because its intervals do not add up or were not recorded.
     reads_whole_windows: bool,
-    /// One entry for each series of the SLI that had events in the period.
+    /// One entry for each series of the SLI that had events in the period. Without `time`, it is empty until the history is
+    /// backfilled.
     series: Vec<SeriesStatus>,
     /// The values of `sloth_severity` of the firing alerts.
     firing: Vec<String>,
@@ -209,18 +212,23 @@ impl Alerting {
         let measurement = work::unmetered(|| slo.measurement());
         let start_ms = slo.period_start_ms(time.0);
         let history = report.and_then(|report| report.history.as_ref());
-        if history.is_some_and(|history| history.start.0 <= start_ms && history.end.0 <= start_ms) {
+        let is_recomputed = start_ms >= self.now().0 - slo.history_ms() - CURRENT_MS;
+        if is_recomputed
+            && history.is_some_and(|history| history.start.0 <= start_ms && history.end.0 <= start_ms)
+        {
             return measurement;
         }
 
-        // Earlier versions of the SLO may have recorded the period.
-        let is_backfilled = history.is_none_or(|history| history.end <= history.start);
-        let first_step = TimestampMs(start_ms + slo.interval_ms());
-        let recorded = self.slo_values(reader, &measurement.recorded_events_query(), first_step).await;
-        if is_backfilled && recorded.is_ok_and(|series| !series.is_empty()) {
-            return measurement;
-        }
-        work::unmetered(|| measurement.without_events())
+        // Older events may have gaps or be outdated. They count only if the source has expired before them.
+        let from_source = work::unmetered(|| slo.measurement().without_events());
+        let has_result = async |query: String, after_ms: i64| {
+            let values = self.slo_values(reader, &query, TimestampMs(start_ms + after_ms)).await;
+            values.is_ok_and(|series| !series.is_empty())
+        };
+        let has_only_events = history.is_none_or(|history| history.end <= history.start)
+            && has_result(measurement.recorded_events_query(), slo.interval_ms()).await
+            && has_result(from_source.no_data_query(), 0).await;
+        if has_only_events { measurement } else { from_source }
     }
 
     /// The state now, or at a time.
@@ -234,13 +242,14 @@ impl Alerting {
             Some(time) => self.measurement_at(reader, (slo, report), time).await,
             None => work::unmetered(|| slo.measurement()),
         };
+        let history = report.and_then(|report| report.history.as_ref());
+        let is_partial = time.is_none() && history.is_some_and(|left| left.start < left.end);
         let time = time.unwrap_or_else(|| self.now());
         let measured = self.measure_slo(reader, &measurement, time).await;
         let query_error = measured.as_ref().err().cloned();
         let Measured { period, recent, has_no_data, is_invalid } = measured.unwrap_or_default();
 
         let rules = report.map_or(&[][..], |report| &report.state.rules);
-        let history = report.and_then(|report| report.history.as_ref());
         let alerts =
             rules.iter().flat_map(|rule| rule.alerts.values()).filter(|alert| alert.state.is_firing());
         let alerts = Vec::from_iter(alerts.map(|alert| &alert.labels));
@@ -252,7 +261,7 @@ impl Alerting {
         );
         // Requests in flight can make a valid ratio slightly negative.
         let floor = if is_invalid { f64::NEG_INFINITY } else { 0.0 };
-        let series = period.iter().map(|(labels, ratio)| {
+        let series = period.iter().filter(|_| !is_partial).map(|(labels, ratio)| {
             let own = alerts.iter().filter(|alert| is_about(alert, labels));
             SeriesStatus {
                 labels: labels.clone(),

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use saturn_api::ApiError;
 use saturn_model::{Labels, TimestampMs};
-use saturn_ruler::recompute::{Results, Revision, SeriesResults, Steps};
+use saturn_ruler::recompute::{Results, Revision, Steps};
 use saturn_ruler::rules::Rule;
 
 use super::past_queries::PastQueries;
@@ -28,6 +29,8 @@ pub(crate) struct Replacing<'a> {
     pub(crate) shared_metrics: BTreeSet<&'a str>,
     /// The rules whose previous results the group reads. If there are any, a batch must have one step.
     pub(crate) with_feedback: Vec<&'a Rule>,
+    /// Counts the earlier results that stay, because their input is incomplete.
+    pub(crate) kept: AtomicUsize,
 }
 
 impl Backfill<'_> {
@@ -44,17 +47,23 @@ impl Backfill<'_> {
         for rule in self.replacing.iter().flat_map(|replacing| &replacing.with_feedback) {
             let results = self.results(rule, steps).await?;
             let mut revisions = self.stored(rule, steps, &results).await?;
-            revisions.values_mut().for_each(|revision| revision.clear(steps));
-            self.write(rule, revisions).await?;
+            if revisions.values().any(|revision| !revision.is_empty())
+                && !self.with_input(rule, steps).await?.is_empty()
+            {
+                revisions
+                    .values_mut()
+                    .for_each(|revision| revision.retract(steps.previous_ms(), steps.last_ms, &[]));
+                self.write(rule, revisions).await?;
+            }
         }
 
         let mut counts = Vec::new();
         for rule in &self.rules {
             let results = self.results(rule, steps).await?;
             let mut revisions = self.stored(rule, steps, &results).await?;
-            self.correct(rule, steps, &results, &mut revisions).await?;
-            self.write(rule, revisions).await?;
             counts.push(results.values().map(|own| own.range(steps.first_ms..).count()).sum());
+            self.correct(rule, steps, results, &mut revisions).await?;
+            self.write(rule, revisions).await?;
         }
         Ok(counts)
     }
@@ -69,7 +78,7 @@ impl Backfill<'_> {
         Ok(results)
     }
 
-    /// The series that have results, and all others of the metric if only this rule records it.
+    /// The series that have results, and all others of the metric if only this rule records it, and does not read it.
     async fn stored(
         &self,
         rule: &Rule,
@@ -80,8 +89,9 @@ impl Backfill<'_> {
             results.keys().map(|labels| (labels.clone(), Revision::new(labels.clone()))).collect();
         let Some(replacing) = &self.replacing else { return Ok(revisions) };
 
-        let is_shared =
-            replacing.shared_metrics.contains(rule.name.as_str()) || self.past.group.shares_series(rule);
+        let is_shared = replacing.shared_metrics.contains(rule.name.as_str())
+            || self.past.group.shares_series(rule)
+            || self.past.group.reads_own_metric(rule);
         let series = Vec::from_iter(results.keys());
         let times = (steps.previous_ms() - steps.interval_ms, steps.last_ms);
         self.past.load(rule, times, is_shared.then_some(&series[..]), &mut revisions).await?;
@@ -117,28 +127,67 @@ impl Backfill<'_> {
         }
     }
 
-    /// A stored value without a new result is wrong only if the input of its step has not expired.
+    /// The steps at which a query has a result.
+    async fn steps_of(&self, rule: &Rule, query: &str, steps: Steps) -> Result<BTreeSet<i64>, ApiError> {
+        Ok(self
+            .past
+            .run(rule, query, steps, None)
+            .await?
+            .into_iter()
+            .flat_map(|series| series.timestamps)
+            .collect())
+    }
+
+    /// The steps whose long windows have input from their start on.
+    async fn with_whole_windows(&self, rule: &Rule, steps: Steps) -> Result<BTreeSet<i64>, ApiError> {
+        match rule.window_start_query() {
+            Some(query) => self.steps_of(rule, &query, steps).await,
+            None => Ok(steps.iter().collect()),
+        }
+    }
+
+    /// The steps that have all of their input.
+    async fn with_input(&self, rule: &Rule, steps: Steps) -> Result<BTreeSet<i64>, ApiError> {
+        Ok(&self.steps_of(rule, &rule.input_query(), steps).await?
+            & &self.with_whole_windows(rule, steps).await?)
+    }
+
+    /// A stored value that differs from the new result, or has none, is wrong only if the input of its step has not expired.
     async fn correct(
         &self,
         rule: &Rule,
         steps: Steps,
-        results: &Results,
+        mut results: Results,
         revisions: &mut BTreeMap<Labels, Revision>,
     ) -> Result<(), ApiError> {
-        let none = SeriesResults::new();
-        let results_of = |labels: &Labels| results.get(labels).unwrap_or(&none);
-        let has_surplus = revisions.iter().any(|(labels, revision)| {
-            let own = results_of(labels);
-            steps.iter().any(|step_ms| !own.contains_key(&step_ms) && revision.value_at(step_ms).is_some())
-        });
-
-        let mut with_input = BTreeSet::new();
-        if has_surplus {
-            let found = self.past.run(rule, &rule.input_query(), steps, None).await?;
-            with_input.extend(found.into_iter().flat_map(|series| series.timestamps));
+        let has_value =
+            |revision: &Revision, step_ms| revision.values_in(step_ms, steps.interval_ms).next().is_some();
+        let (mut with_input, mut with_whole_windows) = (BTreeSet::new(), BTreeSet::new());
+        if revisions.values().any(|revision| !revision.is_empty()) {
+            with_whole_windows = self.with_whole_windows(rule, steps).await?;
+            with_input = &self.steps_of(rule, &rule.input_query(), steps).await? & &with_whole_windows;
         }
+
         for (labels, revision) in revisions {
-            revision.correct(results_of(labels), steps, |step_ms| with_input.contains(&step_ms));
+            let mut own = results.remove(labels).unwrap_or_default();
+            for step_ms in steps.iter() {
+                if !has_value(revision, step_ms) {
+                    continue;
+                }
+                if !with_whole_windows.contains(&step_ms) {
+                    own.remove(&step_ms);
+                }
+                if own.contains_key(&step_ms) {
+                    continue;
+                }
+                if with_input.contains(&step_ms) {
+                    let slot_ms = revision.slot(step_ms);
+                    revision.retract(step_ms - steps.interval_ms, step_ms, &[slot_ms]);
+                } else if let Some(replacing) = &self.replacing {
+                    replacing.kept.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            revision.correct(&own, steps, |step_ms| with_input.contains(&step_ms));
         }
         Ok(())
     }

@@ -351,6 +351,7 @@ impl Evaluator {
         self: Arc<Self>,
         first: TimestampMs,
         last: TimestampMs,
+        only_events: bool,
     ) -> Result<Option<Vec<usize>>, ApiError> {
         let Some(derived) = self.derived.as_ref() else { return Ok(None) };
         let plan = &derived.plan;
@@ -361,7 +362,11 @@ impl Evaluator {
         }
 
         let mut samples = Vec::new();
-        for stage in plan.stages(steps) {
+        for mut stage in plan.stages(steps) {
+            stage.retain(|own| !only_events || plan.rules[own.rule].role == Role::SloEvents);
+            if stage.is_empty() {
+                continue;
+            }
             let this = Arc::clone(&self);
             let derived = Arc::clone(derived);
             let revising = async move { this.revise(&derived, &stage, Priority::User(None)).await };

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use saturn_model::{CounterResetHint, Histogram};
+use saturn_model::{Cell, CounterResetHint, Histogram};
 use saturn_promql::{SampleValue, histogram_difference, histogram_sum};
 
 use super::ranges::Steps;
-use super::revision::{Cell, Revision, SeriesResults, is_near};
+use super::revision::{Revision, SeriesResults, is_near};
 
 /// A total without a sample for this long starts at zero again.
 pub const CONTINUATION_MS: i64 = 3_600_000;
@@ -74,7 +74,7 @@ impl Revision {
         let (time_ms, cell) =
             self.visible(steps.first_ms - CONTINUATION_MS, steps.previous_ms()).next_back()?;
         let markers =
-            (time_ms + 1..).take_while(|later| matches!(self.cells.get(later), Some(Cell::Retracted)));
+            (time_ms + 1..).take_while(|later| matches!(self.cells().get(later), Some(Cell::Retracted)));
         let step_ms = markers.last().unwrap_or(time_ms);
         (cell.value().is_some() && step_ms < steps.previous_ms()).then_some(step_ms)
     }
@@ -82,7 +82,8 @@ impl Revision {
     /// Replaces the increases of the steps that have a result, and keeps all others. Returns the time up to which the
     /// following steps must be recomputed too, if the next sample includes some of these increases.
     pub fn accumulate(&mut self, increases: &SeriesResults, steps: Steps) -> Option<i64> {
-        let values = self.cells.iter().filter_map(|(time_ms, cell)| Some((*time_ms, cell.value()?.clone())));
+        let values =
+            self.cells().iter().filter_map(|(time_ms, cell)| Some((*time_ms, cell.value()?.clone())));
         let stored = Vec::from_iter(values.map(|(time_ms, value)| Total { time_ms, value }));
         let mut stored = stored.into_iter().peekable();
         let ends_on_step = self.value_at(steps.last_ms).is_some();
@@ -142,7 +143,7 @@ impl Revision {
             return Some(time_ms);
         }
 
-        let free_ms = (after_ms + 1..before_ms).find(|time_ms| !self.cells.contains_key(time_ms))?;
+        let free_ms = (after_ms + 1..before_ms).find(|time_ms| !self.cells().contains_key(time_ms))?;
         self.write(free_ms, Cell::Value(increase(first, first)?));
         Some(free_ms)
     }

@@ -2,11 +2,16 @@
 
 use petgraph::algo::kosaraju_scc;
 use petgraph::graph::DiGraph;
+use saturn_aggregation::LOOKBACK_MS;
 use saturn_model::{METRIC_NAME, Matcher};
+use saturn_promql::ast::{DurationSetting, ExprKind};
 use saturn_promql::{parse, quote};
 
 use super::catch_up::RANGE_DEPENDENT_FUNCTIONS;
 use super::group::{Rule, RuleGroup, RuleKind};
+
+/// The result of a window of this length is misleading if its older part is missing.
+const LONG_WINDOW_MS: i64 = 3_600_000;
 
 /// The selectors of a query.
 struct Inputs(Vec<Vec<Matcher>>);
@@ -33,17 +38,67 @@ impl Inputs {
     }
 }
 
+/// The samples that a selector reads for one evaluation.
+struct Window {
+    matchers: Vec<Matcher>,
+    offset_ms: i64,
+    range_ms: i64,
+}
+
+/// A query that has a result if each selector has a series at its offset.
+fn presence_query<'a>(selectors: impl Iterator<Item = (&'a [Matcher], i64)>) -> String {
+    let matcher =
+        |matcher: &Matcher| format!("{}{}{}", quote(matcher.name()), matcher.op(), quote(matcher.value()));
+    let mut terms = vec!["vector(1)".to_owned()];
+    for (matchers, offset_ms) in selectors {
+        let offset = if offset_ms == 0 { String::new() } else { format!(" offset {offset_ms}ms") };
+        terms.push(format!("group({{{}}}{offset})", Vec::from_iter(matchers.iter().map(matcher)).join(",")));
+    }
+    terms.join(" and ")
+}
+
 impl Rule {
-    /// A query that has a result while each selector of the rule has a series.
+    /// A query that has a result while each selector of the rule has a series at the end of its window.
     pub fn input_query(&self) -> String {
-        let matcher = |matcher: &Matcher| {
-            format!("{}{}{}", quote(matcher.name()), matcher.op(), quote(matcher.value()))
+        presence_query(self.windows().iter().map(|window| (&window.matchers[..], window.offset_ms)))
+    }
+
+    /// If the rule has long windows, a query that has a result while each of them has a series at its start.
+    pub fn window_start_query(&self) -> Option<String> {
+        let mut windows = self.windows();
+        windows.retain(|window| window.range_ms >= LONG_WINDOW_MS);
+        let starts = windows
+            .iter()
+            .map(|window| (&window.matchers[..], window.offset_ms + window.range_ms - LOOKBACK_MS));
+        (!windows.is_empty()).then(|| presence_query(starts))
+    }
+
+    fn windows(&self) -> Vec<Window> {
+        let ms = |duration: Option<&DurationSetting>| match duration {
+            Some(DurationSetting::Fixed(ms)) => *ms,
+            Some(DurationSetting::Computed(_)) | None => 0,
         };
-        let mut terms = vec!["vector(1)".to_owned()];
-        for matchers in Inputs::of([self]).0 {
-            terms.push(format!("group({{{}}})", Vec::from_iter(matchers.iter().map(matcher)).join(",")));
+        let Ok(expr) = parse(&self.query) else { return Vec::new() };
+        let (mut windows, mut open) = (Vec::new(), vec![(&expr, 0, 0)]);
+        while let Some((expr, offset_ms, range_ms)) = open.pop() {
+            let (selector, time, range) = match &expr.kind {
+                ExprKind::VectorSelector(selector) => (Some(selector), Some(&selector.time), None),
+                ExprKind::MatrixSelector(matrix) => {
+                    (Some(&matrix.selector), Some(&matrix.selector.time), Some(&matrix.range))
+                }
+                ExprKind::Subquery(subquery) => (None, Some(&subquery.time), Some(&subquery.range)),
+                _ => (None, None, None),
+            };
+            let offset_ms = ms(time.and_then(|time| time.offset.as_ref())).saturating_add(offset_ms);
+            let range_ms = ms(range).saturating_add(range_ms);
+            windows.extend(selector.map(|own| Window {
+                matchers: own.matchers.clone(),
+                offset_ms,
+                range_ms,
+            }));
+            open.extend(expr.children().into_iter().map(|child| (child, offset_ms, range_ms)));
         }
-        terms.join(" and ")
+        windows
     }
 
     /// Whether the query gives other results in a range query than in instant queries.
@@ -66,6 +121,11 @@ impl RuleGroup {
             read.may_include(self, rule)
         };
         self.recording_rules().filter(is_read).collect()
+    }
+
+    /// Whether a rule may read series of the metric that it records.
+    pub fn reads_own_metric(&self, rule: &Rule) -> bool {
+        Inputs::of([rule]).may_include(self, rule)
     }
 
     /// Whether each recording rule can be computed for a whole range before the next one.

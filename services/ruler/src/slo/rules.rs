@@ -88,7 +88,7 @@ impl Slo {
     }
 
     /// Whether a generated rule belongs to the [history](Slo::history_group).
-    pub(crate) fn records_events(rule: &Rule) -> bool {
+    pub fn records_events(rule: &Rule) -> bool {
         [ERRORS, TOTAL, GOOD].contains(&rule.name.as_str())
     }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use saturn_model::{Histogram, Labels, Matcher, QueryWindows, Resolutions, SeriesColumns, TimestampMs};
+pub use saturn_model::SampleValue;
+use saturn_model::{Labels, Matcher, QueryWindows, Resolutions, SeriesColumns, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::annotations::Annotations;
@@ -159,15 +160,6 @@ pub struct VectorSample {
     pub timestamp: TimestampMs,
     /// The value.
     pub value: SampleValue,
-}
-
-/// The value of a sample.
-#[derive(Clone, Debug, PartialEq)]
-pub enum SampleValue {
-    /// A float.
-    Float(f64),
-    /// A native histogram.
-    Histogram(Arc<Histogram>),
 }
 
 impl EvalParams {
