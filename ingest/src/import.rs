@@ -2,7 +2,8 @@
 //!
 //! A batch has some series of one day. `batch.rs` validates and relabels them. Then the replicas report what they have of
 //! these series, `reconcile.rs` removes that, and the rest is encoded once and stored on a quorum. A quorum decides what is
-//! new, because a replica that has missed a live sample would let an imported one take its place.
+//! new, because a replica that has missed a live sample would let an imported one take its place. On request,
+//! `replace.rs` lets the batch win instead.
 //!
 //! `counts.rs` serves the verification, and `progress.rs` keeps the checkpoints of clients. `copied.rs` stores the history
 //! that a tenant's other region sends.
@@ -13,6 +14,7 @@ mod counts;
 pub(crate) mod day_lease;
 pub(crate) mod progress;
 mod reconcile;
+mod replace;
 mod rounding;
 mod samples;
 pub(crate) mod tier_marks;
@@ -55,6 +57,9 @@ fn sample_routes() -> Routes<Ingest> {
                 "interleave",
                 "Adds samples between those of another writer, instead of only filling its gaps.",
             ),
+            flag("replace", "Replaces stored samples. The batch must have all samples that its series have on this day."),
+            count("start", "With `replace`: the first millisecond that the batch covers, if it is after the start of the day."),
+            count("end", "With `replace`: the last millisecond that it covers, if it is before the end of the day."),
             flag("rounded", "The source has rounded the values."),
             DRY_RUN,
             EXTRA_LABEL,

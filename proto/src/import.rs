@@ -30,6 +30,13 @@ pub struct BatchParameters {
     /// Whether to add samples between those of another writer, instead of only filling its gaps.
     #[serde(default)]
     pub interleave: bool,
+    /// Whether to replace stored samples. The batch must then have all samples of its series from `start` to `end`.
+    #[serde(default)]
+    pub replace: bool,
+    /// The first millisecond in which to replace samples, if that is not the day's.
+    pub start: Option<i64>,
+    /// The last one.
+    pub end: Option<i64>,
     /// Whether the source has rounded the values.
     #[serde(default)]
     pub rounded: bool,
@@ -87,6 +94,8 @@ pub struct BatchReport {
     pub metrics: BTreeMap<String, MetricCounts>,
     /// The labels that all of its series share after relabeling.
     pub common_labels: BTreeMap<String, String>,
+    /// With `replace`, the number of stored samples that were changed or removed.
+    pub replaced: Option<u64>,
     /// The reasons for the first few rejections.
     pub rejections: Vec<String>,
 }

@@ -6,6 +6,7 @@
 
 mod args;
 mod checkpoint;
+mod held_records;
 mod job;
 mod parallel;
 mod retention;

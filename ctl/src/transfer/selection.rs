@@ -25,7 +25,7 @@ pub(super) type Times = RangeInclusive<i64>;
 pub(super) struct SampleSelection {
     /// Include only matching series, such as 'up{job="a"}'. Repeatable.
     #[arg(long = "match", value_name = "SELECTOR")]
-    selectors: Vec<String>,
+    pub(super) selectors: Vec<String>,
     #[command(flatten)]
     range: RangeArgs,
     /// If the source is a Saturn cluster without a quorum, read the data that its remaining nodes have. An export

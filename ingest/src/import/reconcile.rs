@@ -1,4 +1,4 @@
-//! Removes from a batch what the replicas already have, and encodes the rest.
+//! Compares a batch with what the replicas already have, and encodes the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -8,16 +8,17 @@ use bytes::Bytes;
 use saturn_cluster::imports::protocol::BatchReport;
 use saturn_cluster::imports::{ColumnCodec, HistoryEncoder, HistoryKey, SourceResolution, StoredSeries};
 use saturn_cluster::{HistoryClient, HistoryError, ShardCopy, per_shard_limit};
-use saturn_model::{Histogram, OverlapRule, SeriesColumns, ShardId, TimestampMs};
+use saturn_model::{Histogram, Labels, OverlapRule, SeriesColumns, ShardId, TimestampMs, is_retraction};
 
 use super::batch::{Batch, BatchSeries, reject};
+use super::replace::{Replacement, avoid_markers, replace};
 use super::rounding::{self, Neighbors};
 use crate::dedup::DedupInterval;
 use crate::error::IngestError;
 
 /// The stored samples of one series, from all replicas.
 #[derive(Default)]
-struct Stored {
+pub(super) struct Stored {
     samples: SeriesColumns,
     /// If they differ, the copy with the fewest samples. An earlier attempt may have reached only one replica.
     poorest: Option<SeriesColumns>,
@@ -27,7 +28,7 @@ struct Stored {
 
 impl Stored {
     /// Combines the copies of the series at a position in the lookup.
-    fn of(copies: &[ShardCopy], at: usize, codec: &mut ColumnCodec) -> Result<Self, IngestError> {
+    pub(super) fn of(copies: &[ShardCopy], at: usize, codec: &mut ColumnCodec) -> Result<Self, IngestError> {
         let mut stored = Self::default();
         for series in copies.iter().filter_map(|copy| copy.series.get(at)) {
             stored.neighbors.before.extend(series.before.map(f64::from_bits));
@@ -79,6 +80,8 @@ pub(super) struct Reconciler<'a> {
     times: RangeInclusive<i64>,
     codec: ColumnCodec,
     encoder: HistoryEncoder,
+    /// The samples that series have just before `times`, where a replacement may have moved their first ones.
+    earlier: BTreeMap<HistoryKey, Stored>,
     pub(super) result: Reconciled,
 }
 
@@ -87,6 +90,8 @@ pub(super) struct Reconciled {
     pub(super) segments: BTreeMap<ShardId, Bytes>,
     /// The shards that get downsampled data, or may have got it from an earlier attempt.
     pub(super) with_tiers: BTreeSet<ShardId>,
+    /// The samples whose slots lie before the time range.
+    pub(super) moved: BTreeMap<HistoryKey, SeriesColumns>,
     pub(super) report: BatchReport,
 }
 
@@ -94,6 +99,7 @@ impl<'a> Reconciler<'a> {
     pub(super) fn new(
         batch: &'a Batch,
         times: RangeInclusive<i64>,
+        earlier: BTreeMap<HistoryKey, Stored>,
         report: BatchReport,
     ) -> Result<Self, IngestError> {
         let writer = &batch.request.writer;
@@ -104,6 +110,7 @@ impl<'a> Reconciler<'a> {
             times,
             codec: ColumnCodec::default(),
             encoder,
+            earlier,
             result: Reconciled { report, ..Reconciled::default() },
         })
     }
@@ -168,14 +175,24 @@ impl<'a> Reconciler<'a> {
 
         let mut raw = versions.remove(&SourceResolution::Raw).unwrap_or_default();
         raw.labels = series.labels.clone();
-        let dedup = DedupInterval::of(&self.batch.request.writer.tenant.limits);
-        let duplicates = dedup.align_history(&mut raw, &stored.samples, *self.times.end());
-        self.result.report.samples.dropped += duplicates as u64;
-
-        let rewritten = stored.to_rewrite(&raw);
-        self.keep_new(series, &mut raw, &stored, SourceResolution::Raw);
-        raw.merge_raw(&rewritten);
+        let earlier = self.earlier.remove(&key).unwrap_or_default();
+        if self.batch.request.parameters.replace {
+            raw = self.replace_stored(raw, &stored, &earlier);
+        } else {
+            self.align(&mut raw, &stored.samples);
+            if !stored.samples.has_gaps() && stored.samples.values.iter().any(|value| is_retraction(*value)) {
+                stored.samples.merge_raw(&earlier.samples);
+                avoid_markers(&mut raw, &mut stored.samples);
+            }
+            let rewritten = stored.to_rewrite(&raw);
+            self.keep_new(series, &mut raw, &stored, SourceResolution::Raw);
+            raw.merge_raw(&rewritten);
+        }
         if is_written {
+            if raw.time_bounds().is_some_and(|(first_ms, _)| first_ms < *self.times.start()) {
+                self.result.moved.insert(key, raw.between(i64::MIN, self.times.start() - 1));
+                raw.clip(*self.times.start(), *self.times.end(), false);
+            }
             self.encoder.push(key, &raw);
         }
 
@@ -203,6 +220,73 @@ impl<'a> Reconciler<'a> {
         if !downsampled.is_empty() {
             self.encoder.push_downsampled(shard, &downsampled, coarsest);
         }
+    }
+
+    fn align(&mut self, raw: &mut SeriesColumns, stored: &SeriesColumns) {
+        let dedup = DedupInterval::of(&self.batch.request.writer.tenant.limits);
+        self.result.report.samples.dropped += dedup.align_history(raw, stored, *self.times.end()) as u64;
+    }
+
+    /// Returns the samples and markers that replace the stored ones, and reports the outcome.
+    fn replace_stored(&mut self, mut new: SeriesColumns, stored: &Stored, earlier: &Stored) -> SeriesColumns {
+        let labels = new.labels.clone();
+        let parameters = self.batch.request.parameters;
+        if stored.samples.has_gaps() && !new.is_empty() {
+            let reason = "downsampled samples cannot be replaced: delete them first";
+            reject(&mut self.result.report, &labels, new.len(), reason);
+            return SeriesColumns::default();
+        }
+
+        self.align(&mut new, &SeriesColumns::default());
+        self.restore_rounded(&mut new, stored);
+        if stored.samples.is_empty() || new.is_empty() {
+            self.count(&labels, new.len(), 0);
+            return new;
+        }
+
+        let mut all = SeriesColumns::default();
+        all.merge_raw(&earlier.samples);
+        all.merge_raw(&stored.samples);
+        let may_be_incomplete = stored.poorest.is_some() || earlier.poorest.is_some();
+        let rewritten = if may_be_incomplete { all.clone() } else { SeriesColumns::default() };
+
+        let (start, end) = (*self.times.start(), *self.times.end());
+        let covered = parameters.start.unwrap_or(start).max(start)..=parameters.end.unwrap_or(end).min(end);
+        let samples = new.len();
+        let Replacement { mut changes, present, displaced, replaced } =
+            replace(all, new, &covered, &self.times);
+        if displaced > 0 {
+            let reason = "no millisecond is free for a smaller value: delete the stored samples first";
+            reject(&mut self.result.report, &labels, displaced, reason);
+        }
+        self.result.report.samples.present += present as u64;
+        self.count(&labels, samples - present - displaced, present);
+        *self.result.report.replaced.get_or_insert_default() += replaced as u64;
+
+        changes.merge_raw(&rewritten);
+        changes
+    }
+
+    /// If the source rounds values, leaves the latest ones to a live writer, and gives the others their exact stored values.
+    fn restore_rounded(&mut self, new: &mut SeriesColumns, stored: &Stored) {
+        if !self.batch.request.parameters.rounded {
+            return;
+        }
+        if stored.is_live {
+            let now_ms = self.batch.request.writer.ingest.clock.now_ms();
+            self.result.report.samples.awaited +=
+                rounding::remove_awaited(new, &stored.samples, now_ms) as u64;
+        }
+        rounding::restore_values(new, &stored.samples, &stored.neighbors);
+    }
+
+    /// Reports the new samples of a series, and the number with which verification must compare its metric.
+    fn count(&mut self, labels: &Labels, stored: usize, present: usize) {
+        let report = &mut self.result.report;
+        report.samples.stored += stored as u64;
+        let of_metric = report.metrics.entry(labels.metric_name().to_owned()).or_default();
+        of_metric.stored += stored as u64;
+        of_metric.present += present as u64;
     }
 
     /// If the stored data was downsampled from these samples, returns all of them, so that they replace it. The samples that it
@@ -239,7 +323,6 @@ impl<'a> Reconciler<'a> {
         stored: &Stored,
         resolution: SourceResolution,
     ) {
-        let writer = &self.batch.request.writer;
         let parameters = self.batch.request.parameters;
         let is_raw = resolution == SourceResolution::Raw;
         let restored = is_raw.then(|| self.restore_omitted(new, &stored.samples)).flatten();
@@ -267,19 +350,8 @@ impl<'a> Reconciler<'a> {
             counts.covered += overlap.covered as u64;
         }
 
-        if parameters.rounded && stored.is_live {
-            counts.awaited +=
-                rounding::remove_awaited(new, &stored.samples, writer.ingest.clock.now_ms()) as u64;
-        }
-        if parameters.rounded {
-            rounding::restore_values(new, &stored.samples, &stored.neighbors);
-        }
-
-        let added = (new.len() + refilled) as u64;
-        counts.stored += added;
-        let of_metric = self.result.report.metrics.entry(series.labels.metric_name().to_owned()).or_default();
-        of_metric.stored += added;
-        of_metric.present += overlap.present as u64;
+        self.restore_rounded(new, stored);
+        self.count(&series.labels, new.len() + refilled, overlap.present);
 
         if let Some(restored) = restored {
             new.merge_raw(&restored);
@@ -289,8 +361,6 @@ impl<'a> Reconciler<'a> {
 
 #[cfg(test)]
 mod tests {
-    use saturn_model::Labels;
-
     use super::*;
 
     #[test]

@@ -8,16 +8,19 @@ use axum::extract::{Query, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
+use bytes::Bytes;
 use prost::Message as _;
 use saturn_api::{Caller, Charge, Resource, Tenant, Warnings, read_body, success_of};
 use saturn_cluster::imports::protocol::{BATCH_TYPE, BatchParameters, BatchReport, DAY_MS};
+use saturn_cluster::imports::{ColumnCodec, HistoryKey};
 use saturn_cluster::{HistoryClient, tasks};
 use saturn_formats::decoders::isolation::ExtraLabels;
-use saturn_model::{Selection, ShardId, TenantId, TimestampMs};
+use saturn_model::{Selection, SeriesColumns, ShardId, TenantId, TimestampMs};
 
 use super::batch::{Batch, BatchRequest};
 use super::day_lease::DayLease;
-use super::reconcile::{Reconciled, Reconciler};
+use super::reconcile::{Reconciled, Reconciler, Stored};
+use super::replace::ROOM_MS;
 use super::tier_marks;
 use crate::dedup::DedupInterval;
 use crate::error::IngestError;
@@ -109,6 +112,9 @@ fn parameters(request: &Request) -> Result<BatchParameters, IngestError> {
             parameters.day
         )));
     }
+    if parameters.replace && parameters.interleave {
+        return Err(IngestError::invalid("replace and interleave exclude each other"));
+    }
     Ok(parameters)
 }
 
@@ -117,6 +123,7 @@ async fn store(history: &HistoryClient, request: BatchRequest) -> Result<BatchRe
     let (batch, mut report) = parsed.map_err(IngestError::unavailable)??;
     let batch = Arc::new(batch);
     let BatchRequest { writer, parameters, .. } = &batch.request;
+    report.replaced = parameters.replace.then_some(0);
 
     // The shards of a tenant can change within a day.
     let mut from_ms = parameters.day;
@@ -144,17 +151,8 @@ async fn store_times(
     report: BatchReport,
 ) -> Result<BatchReport, IngestError> {
     let BatchRequest { writer, parameters, .. } = &batch.request;
-    let selection = Selection {
-        start: TimestampMs(*times.start()),
-        end: TimestampMs(*times.end()),
-        ..Selection::whole_tenant(writer.tenant.id.clone())
-    };
-
-    let shards = writer.tenant.write_shards.at(*times.start());
-    let mut keys: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
-    for key in batch.series.keys() {
-        keys.entry(shards.shard_of(key.fingerprint())).or_default().push(*key);
-    }
+    let selection = selection_of(writer, &times);
+    let keys = by_shard(writer, *times.start(), batch.series.keys());
 
     // Deduplication moves the last live samples of the range past its end.
     let end = DedupInterval::of(&writer.tenant.limits).stored_time(selection.end, true);
@@ -165,15 +163,19 @@ async fn store_times(
     }
     batch.request.reserve(copies.values().flatten().map(|copy| copy.encoded_len()).sum())?;
 
+    let room = times.start() - ROOM_MS..=times.start() - 1;
+    let has_stored = copies.values().flatten().any(|copy| !copy.series.is_empty());
+    let earlier = if has_stored { look_up(history, batch, &room).await? } else { BTreeMap::new() };
+
     let shared = Arc::clone(batch);
     let reconciled = tasks::run_low_priority(move || {
-        let mut reconciler = Reconciler::new(&shared, times, report)?;
+        let mut reconciler = Reconciler::new(&shared, times, earlier, report)?;
         for (shard, copies) in copies {
             reconciler.add_shard(shard, &keys[&shard], &copies)?;
         }
         Ok::<_, IngestError>(reconciler.result)
     });
-    let Reconciled { segments, with_tiers, report } =
+    let Reconciled { segments, with_tiers, moved, report } =
         reconciled.await.map_err(IngestError::unavailable)??;
 
     if !segments.is_empty() {
@@ -188,10 +190,69 @@ async fn store_times(
         if let Some(lease) = lease {
             lease.check()?;
         }
+        // The markers come second, so that no failure hides a sample that has no replacement.
+        if !moved.is_empty() {
+            history.store(&selection_of(writer, &room), encode(writer, *room.start(), &moved)?).await?;
+        }
         history.store(&selection, segments).await?;
         writer.check_role(&writer.tenant.id)?;
     }
 
     tier_marks::set(&writer.serving.cluster, with_tiers, parameters.day).await?;
     Ok(report)
+}
+
+fn selection_of(writer: &TenantWriter, times: &RangeInclusive<i64>) -> Selection {
+    Selection {
+        start: TimestampMs(*times.start()),
+        end: TimestampMs(*times.end()),
+        ..Selection::whole_tenant(writer.tenant.id.clone())
+    }
+}
+
+/// Groups series by the shards that they have at a time.
+fn by_shard<'a>(
+    writer: &TenantWriter,
+    time_ms: i64,
+    series: impl Iterator<Item = &'a HistoryKey>,
+) -> BTreeMap<ShardId, Vec<HistoryKey>> {
+    let shards = writer.tenant.write_shards.at(time_ms);
+    let mut keys: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
+    for key in series {
+        keys.entry(shards.shard_of(key.fingerprint())).or_default().push(*key);
+    }
+    keys
+}
+
+/// Reads the stored samples of the batch's series in a short time range.
+async fn look_up(
+    history: &HistoryClient,
+    batch: &Batch,
+    times: &RangeInclusive<i64>,
+) -> Result<BTreeMap<HistoryKey, Stored>, IngestError> {
+    let writer = &batch.request.writer;
+    let keys = by_shard(writer, *times.start(), batch.series.keys());
+    let (mut stored, mut codec) = (BTreeMap::new(), ColumnCodec::default());
+    for (shard, copies) in history.look_up(&selection_of(writer, times), keys.clone(), false).await? {
+        let listed = copies.iter().map(|copy| copy.series.len()).max().unwrap_or(0);
+        for (at, key) in keys[&shard].iter().enumerate().take(listed) {
+            stored.insert(*key, Stored::of(&copies, at, &mut codec)?);
+        }
+    }
+    Ok(stored)
+}
+
+/// Encodes a few samples of the day and shard generation that contain `time_ms`.
+fn encode(
+    writer: &TenantWriter,
+    time_ms: i64,
+    series: &BTreeMap<HistoryKey, SeriesColumns>,
+) -> Result<BTreeMap<ShardId, Bytes>, IngestError> {
+    let encoder = writer.serving.engine.history_encoder(&writer.tenant.id, TimestampMs(time_ms));
+    let mut encoder = encoder.map_err(IngestError::invalid)?;
+    let of_shard = |(shard, keys): (ShardId, Vec<HistoryKey>)| {
+        keys.iter().for_each(|key| encoder.push(*key, &series[key]));
+        (shard, encoder.finish_shard().into())
+    };
+    Ok(by_shard(writer, time_ms, series.keys()).into_iter().map(of_shard).collect())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::{DAY_MS, MINUTE_MS};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, Process, eventually, now_ms};
 use saturn_formats::prometheus::blocks::BlockWriter;
 use saturn_formats::prometheus::remote_read::xor_chunks;
 use saturn_model::Labels;
@@ -55,23 +55,52 @@ impl Past {
         set_rules(&self.endpoint, "ns", &group).await
     }
 
-    fn backfill(&self, names: &[&str], minutes: Range<i64>) -> Result<String> {
-        let [from, to] = [minutes.start, minutes.end - 1].map(|minute| (self.at(minute) / 1000).to_string());
-        let command = ["rules", "backfill", "--start", &from, "--end", &to, "--tenant", &self.tenant];
-        self.cluster.saturnctl(0, &[&command, names].concat())
+    fn run(&self, command: &[String]) -> Result<String> {
+        self.cluster.saturnctl(0, &Vec::from_iter(command.iter().map(String::as_str)))
     }
 
-    /// Imports a metric that another system has recorded, 23 seconds before each of these minutes.
-    fn import(&self, metric: &str, minutes: Range<i64>, value: f64) -> Result<()> {
-        let dir = tempfile::tempdir_in(self.cluster.dir())?;
-        let times = Vec::from_iter(minutes.map(|minute| self.at(minute) - 23_000));
-        let mut block = BlockWriter::create(dir.path())?;
-        let labels = Labels::from_pairs([("__name__", metric)])?;
-        block.add(&labels, &xor_chunks(&times, &vec![value; times.len()]), 0)?;
-        block.finish()?;
+    fn backfill_command(&self, names: &[&str], minutes: Range<i64>) -> Vec<String> {
+        let [from, to] = [minutes.start, minutes.end - 1].map(|minute| (self.at(minute) / 1000).to_string());
+        let command = ["rules", "backfill", "--start", &from, "--end", &to, "--tenant", &self.tenant];
+        command.iter().chain(names).map(ToString::to_string).collect()
+    }
 
-        let dir = dir.path().display().to_string();
-        self.cluster.saturnctl(0, &["import", "prometheus-blocks", &dir, "--tenant", &self.tenant]).map(drop)
+    fn backfill(&self, names: &[&str], minutes: Range<i64>) -> Result<String> {
+        self.run(&self.backfill_command(names, minutes))
+    }
+
+    /// The command that imports a series of another system, whose samples are `early_ms` before these minutes.
+    fn import_command(
+        &self,
+        labels: &[(&str, &str)],
+        samples: impl Iterator<Item = (i64, f64)>,
+        early_ms: i64,
+    ) -> Result<Vec<String>> {
+        let dir = tempfile::tempdir_in(self.cluster.dir())?.keep();
+        let (times, values): (Vec<_>, Vec<_>) =
+            samples.map(|(minute, value)| (self.at(minute) - early_ms, value)).unzip();
+        let mut block = BlockWriter::create(&dir)?;
+        block.add(&Labels::from_pairs(labels.iter().copied())?, &xor_chunks(&times, &values), 0)?;
+        block.finish()?;
+        Ok(["import", "prometheus-blocks", &dir.display().to_string(), "--tenant", &self.tenant]
+            .map(String::from)
+            .into())
+    }
+
+    /// Kills a command after a while, and possibly the node before that.
+    async fn interrupt(&mut self, command: &[String], after: Duration, kills_node: bool) -> Result<()> {
+        let mut command =
+            self.cluster.saturnctl_command(0, &Vec::from_iter(command.iter().map(String::as_str)));
+        let mut client =
+            Process::spawn("saturnctl", &mut command, &self.cluster.dir().join("interrupted.log"))?;
+        tokio::time::sleep(after).await;
+        if kills_node {
+            self.cluster.kill9(0)?;
+        }
+        if client.ended()?.is_none() {
+            client.kill9()?;
+        }
+        if kills_node { self.cluster.restart(0).await } else { Ok(()) }
     }
 
     /// The sum of all samples of a metric in the hour.
@@ -129,6 +158,33 @@ async fn results_stay_without_their_input_and_if_another_rule_records_them() -> 
     past.backfill(&["ns"], 0..MINUTES)?;
     let sums = [past.sum("of_expired").await?, past.sum("shared").await?];
     ensure!(sums == [60.0, 120.0], "{sums:?}");
+    past.cluster.finish().await
+}
+
+#[tokio::test]
+async fn imported_results_go_only_if_their_input_is_complete() -> Result<()> {
+    let past = Past::start().await?;
+    past.write(&[("__name__", "x")], (-10..MINUTES).map(|minute| (minute, 1.0))).await?;
+    let rules = [
+        ("regrouped", "sum(x)", 60.0),
+        ("shifted", "x / x offset 7d", 300.0),
+        ("long", "sum by (site) (label_replace(sum_over_time(x[1d]), 'site', 'eu', '', ''))", 300.0),
+        ("fed_back", "missing or fed_back", 300.0),
+        ("extended", "label_replace(sum(extended{site!='all'}), 'site', 'all', '', '')", 600.0),
+    ];
+    for (metric, expr, expected) in rules {
+        let samples = (0..MINUTES).map(|minute| (minute, 5.0));
+        past.run(&past.import_command(&[("__name__", metric), ("site", "eu")], samples, 23_000)?)?;
+        past.set_group(metric, &format!("{{record: {metric}, expr: \"{expr}\"}}")).await?;
+        past.backfill(&["ns", metric], 0..MINUTES)?;
+        let sum = past.sum(metric).await?;
+        ensure!(sum == expected, "{metric}: {sum}");
+    }
+
+    // An import restores what a backfill has removed.
+    let samples = (0..MINUTES).map(|minute| (minute, 5.0));
+    past.run(&past.import_command(&[("__name__", "regrouped"), ("site", "eu")], samples, 23_000)?)?;
+    ensure!(past.sum("regrouped").await? == 360.0);
     past.cluster.finish().await
 }
 
@@ -191,56 +247,94 @@ impl Model {
         Ok(())
     }
 
+    /// The command that replaces the samples of a pod, on one of two schedules.
+    fn replace_pod(&mut self, past: &Past, random: &mut fastrand::Rng) -> Result<Vec<String>> {
+        let pod = random.usize(..self.pods.len());
+        self.pods[pod].fill_with(|| f64::from(random.u8(..10)));
+        let samples = (-1..).zip([&[1.0][..], &self.pods[pod], &[1.0]].concat());
+        let early_ms = [0, 23_000][random.usize(..2)];
+        let mut command =
+            past.import_command(&[("__name__", "x"), ("pod", &pod.to_string())], samples, early_ms)?;
+        command.push("--replace".to_owned());
+        Ok(command)
+    }
+
     async fn check(&self, past: &Past) -> Result<()> {
         let total_at = |minute: usize| self.pods.iter().map(|values| values[minute]).sum::<f64>();
         let totals = (0..MINUTES as usize).map(|minute| total_at(minute) * f64::from(self.factor));
         let high = totals.clone().filter(|total| *total > f64::from(self.threshold));
-        let expected = [totals.sum::<f64>(), high.sum()];
+        let expected = [self.pods.iter().flatten().sum::<f64>(), totals.sum(), high.sum()];
 
-        let found = [past.sum("total").await?, past.sum("high").await?];
+        let found = [past.sum("x").await?, past.sum("total").await?, past.sum("high").await?];
         ensure!(found == expected, "the sums are {found:?} instead of {expected:?}");
         Ok(())
     }
 }
 
-async fn run_sequence(past: &Past, seed: u64) -> Result<()> {
+async fn run_sequence(past: &mut Past, seed: u64) -> Result<()> {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut model = Model { pods: Vec::new(), factor: 3, threshold: 0 };
     model.add_pod(past, &mut random).await?;
     model.store_rules(past).await?;
 
     let some_minutes = |random: &mut fastrand::Rng| random.i64(1..20)..random.i64(30..MINUTES);
+    let import_total = |past: &Past, minutes: Range<i64>| {
+        past.import_command(&[("__name__", "total")], minutes.map(|minute| (minute, 1000.0)), 23_000)
+    };
+    // After a restart, imports wait for the leases of the earlier leader.
+    let mut crashes_left = 1;
     for _ in 0..3 {
-        for _ in 0..4 {
-            match random.u8(..4) {
-                0 => past.import("total", some_minutes(&mut random), 1000.0)?,
-                1 => model.add_pod(past, &mut random).await?,
+        for _ in 0..6 {
+            let (command, must_finish) = match random.u8(..6) {
+                0 => (import_total(past, some_minutes(&mut random))?, false),
+                1 => (model.replace_pod(past, &mut random)?, true),
                 2 => {
+                    let group = ["a", "b"][random.usize(..2)];
+                    (past.backfill_command(&["ns", group], some_minutes(&mut random)), false)
+                }
+                3 => {
+                    model.add_pod(past, &mut random).await?;
+                    continue;
+                }
+                4 => {
                     model.factor = random.u32(1..5);
                     model.threshold = random.u32(..30);
                     model.store_rules(past).await?;
+                    continue;
                 }
-                // What an interrupted backfill has done.
-                _ => drop(past.backfill(&["ns", ["a", "b"][random.usize(..2)]], some_minutes(&mut random))?),
+                _ => {
+                    past.cluster.flush_and_compact().await?;
+                    continue;
+                }
+            };
+
+            let is_interrupted = random.bool();
+            if is_interrupted {
+                let kills_node = random.bool() && std::mem::take(&mut crashes_left) > 0;
+                past.interrupt(&command, Duration::from_millis(random.u64(10..100)), kills_node).await?;
+            }
+            if must_finish || !is_interrupted {
+                past.run(&command)?;
             }
         }
 
         past.backfill(&["ns"], 0..MINUTES)?;
         model.check(past).await.context("after a backfill")?;
-        past.import("total", some_minutes(&mut random), 1000.0)?;
+        past.run(&import_total(past, some_minutes(&mut random))?)?;
         model.check(past).await.context("after an import")?;
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn imports_edits_and_late_samples_in_any_order_leave_the_results_of_the_raw_samples() -> Result<()> {
+async fn imports_edits_late_samples_and_crashes_in_any_order_leave_the_results_of_the_raw_samples()
+-> Result<()> {
     let mut past = Past::start().await?;
     // A result that replaces a smaller one is logged as a conflict.
     past.cluster.tolerate(LogTolerance::Warnings);
     for seed in 1..=4 {
         past.use_tenant(format!("seed-{seed}"));
-        run_sequence(&past, seed).await.with_context(|| format!("seed {seed}"))?;
+        run_sequence(&mut past, seed).await.with_context(|| format!("seed {seed}"))?;
     }
     past.cluster.finish().await
 }

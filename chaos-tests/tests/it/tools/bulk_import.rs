@@ -208,7 +208,7 @@ async fn the_archive_status_names_the_days_that_wait_for_an_import() -> Result<(
     let fixture = Fixture::start(ClusterOptions {
         nodes: 1,
         extra_args: vec![format!("--archive.url={}", archive.path().display())],
-        intervals: vec![("archive", Duration::from_millis(200))],
+        intervals: vec![("archive", Duration::from_millis(200)), ("maintenance", Duration::from_hours(1))],
         ..ClusterOptions::default()
     })
     .await?;
@@ -372,6 +372,55 @@ async fn a_live_sample_stays_although_a_replica_has_missed_it() -> Result<()> {
     ensure!(sums().await?.series()[0]["values"][0][1] == "0.5");
     fixture.import(&[], 0, &["imported 100 "])?;
     ensure!(sums().await?.series()[0]["values"][0][1] == "99.5");
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_replacement_leaves_the_samples_of_the_source_and_can_be_repeated() -> Result<()> {
+    let mut fixture = Fixture::start(ClusterOptions { nodes: 3, ..ClusterOptions::default() }).await?;
+    fixture.cluster.tolerate(LogTolerance::Warnings);
+    let start = fixture.day(4);
+    let stored = |number: usize, offset_ms: i64| {
+        let samples =
+            Vec::from_iter((0..3 * 1440).map(|minute| (start + minute * MINUTE_MS + offset_ms, 5.0)));
+        Series::new(&[("__name__", "orders"), ("n", &format!("{number:0100}"))], &samples)
+    };
+    // The source has the timestamps of the first series, which include two midnights, and lacks the third.
+    let live = [stored(0, 0), stored(1, 40_000), stored(2, 0)];
+    fixture.cluster.endpoint(0, TENANT).write(&live).await?.check(204, "")?;
+    fixture.block(2, &ones(start, 0..3 * 1440), json!({}))?;
+
+    fixture.import(&["--replace", "--verify-only"], 3, &["lacks 2880 samples"])?;
+    fixture.cluster.terminate(2).await?;
+    fixture.import(&["--replace"], 0, &["imported 8640 ", "replaced 8639 "])?;
+    fixture.cluster.restart(2).await?;
+
+    for flags in [&["--replace"][..], &[], &["--replace", "--verify-only"]] {
+        fixture.import(flags, 0, &[])?;
+        for (number, expected) in [(0, "1440"), (1, "1440"), (2, "7200")] {
+            let series = format!(r#"orders{{n="{number:0100}"}}"#);
+            fixture.check(&format!("sum_over_time({series}[1d])"), fixture.day(2), expected).await?;
+        }
+        fixture.check("sum(orders)", fixture.day(2), "7").await?;
+        fixture.cluster.flush_and_compact().await?;
+    }
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_file_fills_gaps_like_other_sources() -> Result<()> {
+    let fixture = Fixture::single().await?;
+    fixture.block(1, &ones(fixture.day(3), 0..50), json!({}))?;
+    fixture.import(&["--match=orders", "--match=refunds"], 0, &["no series that match refunds"])?;
+
+    let line =
+        |minute: i64| format!("orders{{n=\"{:0100}\"}} 2 {}\n", 0, fixture.day(3) / 1000 + 60 * minute - 20);
+    let file = fixture.cluster.dir().join("orders.txt").display().to_string();
+    std::fs::write(&file, (1..100).rev().map(line).collect::<String>() + "# EOF\n")?;
+    for (flags, expected) in [(&[][..], "148"), (&["--replace"], "198")] {
+        fixture.run(&[&["import", "openmetrics", &file], flags].concat(), 0, &[])?;
+        fixture.check("sum_over_time(orders[2d])", fixture.day(2), expected).await?;
+    }
     fixture.cluster.finish().await
 }
 

@@ -127,6 +127,9 @@ pub(super) struct JobArgs {
     /// Add samples between those that another writer has stored in a series, instead of only filling its gaps.
     #[arg(long)]
     pub(super) interleave: bool,
+    /// Replace the stored samples of each series wherever the source has it, instead of only filling its gaps.
+    #[arg(long, conflicts_with = "interleave")]
+    pub(super) replace: bool,
     /// Import even if some samples are older than the tenant's retention.
     #[arg(long)]
     pub(super) force: bool,

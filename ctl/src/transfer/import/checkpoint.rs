@@ -43,9 +43,15 @@ pub(super) struct Checkpoint {
     pub(super) progress: f64,
     pub(super) is_done: bool,
     pub(super) samples: SampleCounts,
+    /// The stored samples that were changed or removed.
+    #[serde(default)]
+    pub(super) replaced: u64,
     pub(super) days: BTreeMap<i64, DayCounts>,
     /// The days of which the source has only downsampled data.
     pub(super) downsampled: BTreeSet<i64>,
+    /// The positions of the selectors that have matched a series.
+    #[serde(default)]
+    pub(super) matched: BTreeSet<usize>,
     /// The errors from reading the source.
     pub(super) problems: Vec<String>,
     /// The batches with rejected samples, and the first reason.
@@ -78,8 +84,10 @@ impl Checkpoint {
             progress: 0.0,
             is_done: false,
             samples: SampleCounts::default(),
+            replaced: 0,
             days: BTreeMap::new(),
             downsampled: BTreeSet::new(),
+            matched: BTreeSet::new(),
             problems: Vec::new(),
             rejections: 0,
             rejection: None,
@@ -95,6 +103,7 @@ impl Checkpoint {
 
     pub(super) fn add(&mut self, day: i64, report: &BatchReport) {
         self.samples += report.samples;
+        self.replaced += report.replaced.unwrap_or(0);
         if report.samples.rejected > 0 {
             self.rejections += 1;
             self.rejection = self.rejection.take().or_else(|| report.rejections.first().cloned());

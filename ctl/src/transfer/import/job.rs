@@ -48,6 +48,14 @@ impl Job<'_> {
             let _ = tracker.finish(&[format!("{error:#}")], Duration::ZERO);
         })?;
 
+        for (at, selector) in self.source.selectors().iter().enumerate() {
+            if !finished.iter().any(|task| task.state.matched.contains(&at)) {
+                print_stderr(&format!(
+                    "warning: the source has no series that match {selector} in this time range\n"
+                ));
+            }
+        }
+
         let mut summary = ImportSummary::new(plan.problems);
         for Finished { mut state, missing } in finished.into_iter().rev() {
             state.rejection.take_if(|reason| self.args.force && reason.contains("err-saturn-sample-expired"));
@@ -59,9 +67,9 @@ impl Job<'_> {
 
     /// Everything that determines which samples are stored.
     fn options(&self) -> String {
-        let JobArgs { label, replica_label, interleave, .. } = self.args;
+        let JobArgs { label, replica_label, interleave, replace, .. } = self.args;
         format!(
-            "{} {} {label:?} {replica_label:?} {interleave}",
+            "{} {} {label:?} {replica_label:?} {interleave} {replace}",
             self.source.describe(),
             self.source.options()
         )

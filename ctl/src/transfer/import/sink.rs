@@ -6,15 +6,16 @@ use std::io::{Read as _, Seek as _, Write as _};
 use anyhow::Context as _;
 use saturn_formats::prometheus::columns::take_columns;
 use saturn_formats::prometheus::remote_read::TimeSeries;
-use saturn_model::{Labels, SeriesColumns};
+use saturn_model::{Labels, Matcher, SeriesColumns};
 use saturn_proto::import::{BATCH_SERIES_MAX, BATCH_WEIGHT_MAX, DAY_MS};
 use saturn_storage::{ColumnCodec, HISTORY_SERIES_WEIGHT_MAX, HistoryRecord, SourceResolution};
 use tempfile::SpooledTempFile;
 
 use super::checkpoint::Checkpoint;
+use super::held_records::HeldRecords;
 use super::target::Target;
 use super::tracker::Tracker;
-use crate::transfer::selection::{Times, day_of};
+use crate::transfer::selection::{Times, day_of, is_selected};
 
 /// The limits of a batch and a record. They are below those of the API, which a small node has no memory for.
 const WEIGHT_MAX: usize = BATCH_WEIGHT_MAX / 2;
@@ -71,6 +72,8 @@ pub(super) struct Sink<'a> {
     mode: Mode<'a>,
     codec: ColumnCodec,
     batches: BTreeMap<i64, Batch>,
+    /// All records until the source has been read, if the target needs whole series.
+    held: Option<HeldRecords>,
     /// The size at which a batch moves to a temporary file.
     memory_bytes: usize,
     /// The samples since the last checkpoint, and the number at which the next one is due.
@@ -88,6 +91,7 @@ impl<'a> Sink<'a> {
             mode,
             codec,
             batches: BTreeMap::new(),
+            held: (target.needs_whole_series && !matches!(mode, Mode::Probe)).then(HeldRecords::new),
             memory_bytes: usize::MAX,
             unsaved: 0,
             unsaved_max: 0,
@@ -114,11 +118,24 @@ impl<'a> Sink<'a> {
 
     /// The most samples that a source should pass without offering a checkpoint, because a resumed import reads them again.
     pub(super) fn piece_samples_max(&self) -> usize {
-        if matches!(self.mode, Mode::Task(..)) { self.unsaved_max / 2 } else { usize::MAX }
+        if matches!(self.mode, Mode::Task(..)) && self.held.is_none() {
+            self.unsaved_max / 2
+        } else {
+            usize::MAX
+        }
     }
 
     pub(super) fn add_downsampled(&mut self, days: &BTreeSet<i64>) {
         self.state.downsampled.extend(days);
+    }
+
+    /// Records which selectors match a series of the source. Returns whether any does.
+    pub(super) fn select(&mut self, selectors: &[Vec<Matcher>], labels: &Labels) -> bool {
+        let mut matching =
+            (0..selectors.len()).filter(|at| is_selected(&selectors[*at..=*at], labels)).peekable();
+        let is_any = matching.peek().is_some();
+        self.state.matched.extend(matching);
+        is_any
     }
 
     /// Takes the valid samples of a series, and counts the others as rejected.
@@ -173,8 +190,7 @@ impl<'a> Sink<'a> {
     ) -> anyhow::Result<()> {
         let Some((first, last)) = series.time_bounds() else { return Ok(()) };
         let day = day_of(first);
-        let weight = series.weight();
-        if day < day_of(last) || weight > RECORD_WEIGHT_MAX && first < last {
+        if day < day_of(last) || series.weight() > RECORD_WEIGHT_MAX && first < last {
             let cut = if day < day_of(last) {
                 (day + (day_of(last) - day) / 2 + 1) * DAY_MS
             } else {
@@ -185,6 +201,14 @@ impl<'a> Sink<'a> {
         }
 
         let record = HistoryRecord::encode(&mut self.codec, series, resolution, replica);
+        match &mut self.held {
+            Some(held) => held.add(day, &series.labels, &record).context("cannot write a temporary file"),
+            None => self.add_to_batch(day, &[record]),
+        }
+    }
+
+    /// Adds records that must be sent together.
+    fn add_to_batch(&mut self, day: i64, records: &[Vec<u8>]) -> anyhow::Result<()> {
         let new = || Batch {
             records: SpooledTempFile::new(self.memory_bytes),
             bytes: 0,
@@ -193,12 +217,15 @@ impl<'a> Sink<'a> {
             weight: 0,
         };
         let batch = self.batches.entry(day).or_insert_with(new);
-        batch.records.write_all(&record).context("cannot write a temporary file")?;
-        batch.bytes += record.len();
-        batch.series += 1;
-        batch.samples += series.len();
-        batch.weight += weight;
-        self.unsaved += series.len();
+        for record in records {
+            let HistoryRecord { count, weight, .. } = HistoryRecord::read(record)?;
+            batch.records.write_all(record).context("cannot write a temporary file")?;
+            batch.bytes += record.len();
+            batch.series += 1;
+            batch.samples += count;
+            batch.weight += weight;
+            self.unsaved += count;
+        }
 
         // A batch that is almost full goes with the next checkpoint, if the source offers one in time.
         let series_max = if matches!(self.mode, Mode::Probe) { PROBED_SERIES } else { SERIES_MAX };
@@ -211,7 +238,7 @@ impl<'a> Sink<'a> {
         if percent >= 100 { self.send_batches() } else { Ok(()) }
     }
 
-    /// Whether the source should call [`Self::checkpoint`] at its next opportunity.
+    /// Whether the source should call [`Self::checkpoint`] at its next opportunity. That never holds while records are held back.
     pub(super) fn wants_checkpoint(&self) -> bool {
         self.unsaved >= self.unsaved_max
     }
@@ -235,7 +262,22 @@ impl<'a> Sink<'a> {
         Ok(())
     }
 
+    /// Shows the progress of a source that cannot resume.
+    pub(super) fn report_progress(&self, progress: f64) {
+        if let Mode::Task(tracker, task) = self.mode {
+            tracker.set(task, progress, self.state.samples.total());
+        }
+    }
+
     pub(super) fn finish(&mut self) -> anyhow::Result<()> {
+        if let Some(held) = self.held.take() {
+            held.drain(|day, records| {
+                if !self.batches.is_empty() && !self.batches.contains_key(&day) {
+                    self.send_batches()?;
+                }
+                self.add_to_batch(day, records)
+            })?;
+        }
         self.state.is_done = true;
         self.checkpoint(None, 1.0)
     }
@@ -257,7 +299,9 @@ impl<'a> Sink<'a> {
             batch.records.read_to_end(&mut records).context("cannot read a temporary file")?;
             drop(batch.records);
 
-            for report in self.target.send(day, &records.into(), batch.samples, is_dry_run)? {
+            for report in
+                self.target.send(day, &self.state.times, &records.into(), batch.samples, is_dry_run)?
+            {
                 self.state.add(day, &report);
                 for (metric, counts) in
                     report.metrics.into_iter().filter(|(_, counts)| is_dry_run && counts.stored > 0)

@@ -21,6 +21,11 @@ pub(super) trait Source: Sync {
     /// Its address or path, without credentials.
     fn describe(&self) -> String;
 
+    /// The values of `--match`.
+    fn selectors(&self) -> &[String] {
+        &[]
+    }
+
     /// The further options that select its data.
     fn options(&self) -> String;
 

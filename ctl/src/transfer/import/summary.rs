@@ -26,6 +26,8 @@ pub(super) struct ImportSummary {
     samples: u64,
     /// Those of them that it already had.
     existing_samples: u64,
+    /// Stored samples that `--replace` has changed or removed.
+    replaced_samples: u64,
     /// Samples that the tenant's ingest settings dropped.
     dropped_samples: u64,
     /// Samples in whose place Saturn has those of another writer.
@@ -97,6 +99,7 @@ impl ImportSummary {
         self.samples +=
             (counts.stored + counts.present).saturating_sub(missing.iter().map(|day| day.samples).sum());
         self.existing_samples += counts.present;
+        self.replaced_samples += task.replaced;
         self.dropped_samples += counts.dropped;
         self.covered_samples += counts.covered;
         self.awaited_samples += counts.awaited;
@@ -132,7 +135,9 @@ impl ImportSummary {
         let verb = if args.verify_only { "found" } else { "imported" };
         output.print(self, |summary| format!("{verb} {}\n", pluralize(summary.samples, "sample")))?;
 
+        let replaced = if args.verify_only { "the import would replace" } else { "replaced" };
         for (count, before, after) in [
+            (self.replaced_samples, replaced, "that Saturn had"),
             (
                 self.dropped_samples,
                 "the node dropped",
@@ -141,7 +146,7 @@ impl ImportSummary {
             (
                 self.covered_samples,
                 "skipped",
-                "that overlap other data of their series: raw samples, downsampled data, or those of another writer",
+                "that overlap other data of their series: raw samples, downsampled data, or those of another writer (see --interleave and --replace)",
             ),
             (
                 self.awaited_samples,

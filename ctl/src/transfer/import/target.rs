@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use super::args::JobArgs;
 use crate::api::ApiClient;
 use crate::transfer::http::{self, Backoff, FIRST_CONTACT, Failure, HttpError, retry};
-use crate::transfer::selection::Times;
+use crate::transfer::selection::{Times, within_day};
 
 const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Proxies accept a request of this size by default.
@@ -32,7 +32,8 @@ pub(super) struct Target<'a> {
     api: &'a ApiClient,
     pub(super) args: &'a JobArgs,
     is_rounded: bool,
-    interleaves: bool,
+    /// Whether all samples of a series and day must be in one batch.
+    pub(super) needs_whole_series: bool,
     /// It shrinks when a batch is too large, and slowly grows back.
     batch_bytes: AtomicUsize,
 }
@@ -43,13 +44,13 @@ struct Success<T> {
 }
 
 impl<'a> Target<'a> {
-    /// The samples of a file are always interleaved, because it need not have all samples of its time range.
+    /// The samples of a file may be in any order, so its parts would look like different writers.
     pub(super) fn new(api: &'a ApiClient, args: &'a JobArgs, is_rounded: bool, is_file: bool) -> Self {
         Self {
             api,
             args,
             is_rounded,
-            interleaves: args.interleave || is_file,
+            needs_whole_series: args.replace || is_file,
             batch_bytes: BATCH_BYTES_MAX.into(),
         }
     }
@@ -85,23 +86,34 @@ impl<'a> Target<'a> {
         retry(retry_for, || self.call(self.request(Method::POST, PROGRESS_PATH).json(update)))
     }
 
-    /// Sends the records of a day, in several requests if they are too large. `samples` is their number.
+    /// Sends the records of a day, in several requests if they are too large. `samples` is their number, and `times` the
+    /// range that the source was read in.
     pub(super) fn send(
         &self,
         day: i64,
+        times: &Times,
         records: &Bytes,
         samples: usize,
         dry_run: bool,
     ) -> anyhow::Result<Vec<BatchReport>> {
         let parameters = BatchParameters {
             day: day * DAY_MS,
-            interleave: self.interleaves,
+            interleave: self.args.interleave,
+            replace: self.args.replace,
+            start: self.args.replace.then_some(*within_day(times, day).start()),
+            end: self.args.replace.then_some(*within_day(times, day).end()),
             rounded: self.is_rounded,
             dry_run,
         };
         let mut reports = Vec::new();
         self.send_part(parameters, records, &mut reports)?;
 
+        let has_only_filled = |report: &BatchReport| report.replaced.is_none() && !report.metrics.is_empty();
+        ensure!(
+            !self.args.replace || !reports.iter().any(has_only_filled),
+            "{} cannot replace samples: upgrade the cluster",
+            self.api.address()
+        );
         let reported: u64 = reports.iter().map(|report| report.samples.total()).sum();
         ensure!(
             reported == samples as u64,
@@ -117,8 +129,6 @@ impl<'a> Target<'a> {
         records: &Bytes,
         reports: &mut Vec<BatchReport>,
     ) -> anyhow::Result<()> {
-        let first = HistoryRecord::read(records)?;
-        let is_divisible = first.bytes < records.len();
         let mut backoff = Backoff::new(self.args.retry_for);
         loop {
             let request =
@@ -139,13 +149,17 @@ impl<'a> Target<'a> {
             let may_be_too_large = (error.kind == Failure::Interrupted || error.status() == Some(504))
                 && records.len() > SMALL_BATCH_BYTES;
             let is_too_large = error.status() == Some(413);
-            if is_divisible && (is_too_large || may_be_too_large) {
-                return self.send_halves(parameters, records, reports);
+            let parsed = parse(records)?;
+            if let Some(middle) = self.middle(&parsed).filter(|_| is_too_large || may_be_too_large) {
+                self.batch_bytes
+                    .fetch_min((records.len() / 2).max(SMALL_BATCH_BYTES / 32), Ordering::Relaxed);
+                self.send_part(parameters, &records.slice(..middle), reports)?;
+                return self.send_part(parameters, &records.slice(middle..), reports);
             }
             if is_too_large {
                 let mut report = BatchReport::default();
-                report.samples.rejected = first.count as u64;
-                report.rejections.push(format!("{}: {error}", Labels::from_encoded(first.labels)?));
+                report.samples.rejected = parsed.iter().map(|(_, record)| record.count as u64).sum();
+                report.rejections.push(format!("{}: {error}", Labels::from_encoded(parsed[0].1.labels)?));
                 reports.push(report);
                 return Ok(());
             }
@@ -155,25 +169,15 @@ impl<'a> Target<'a> {
         }
     }
 
-    fn send_halves(
-        &self,
-        parameters: BatchParameters,
-        records: &Bytes,
-        reports: &mut Vec<BatchReport>,
-    ) -> anyhow::Result<()> {
-        self.batch_bytes.fetch_min((records.len() / 2).max(SMALL_BATCH_BYTES / 32), Ordering::Relaxed);
-
-        let mut middle = HistoryRecord::read(records)?.bytes;
-        loop {
-            let next = middle + HistoryRecord::read(&records[middle..])?.bytes;
-            if next > records.len() / 2 {
-                break;
-            }
-            middle = next;
-        }
-
-        self.send_part(parameters, &records.slice(..middle), reports)?;
-        self.send_part(parameters, &records.slice(middle..), reports)
+    /// The offset at which to divide a batch. That is between two series if possible, and always for a replacement.
+    fn middle(&self, records: &[(usize, HistoryRecord<'_>)]) -> Option<usize> {
+        let (last, _) = records.last()?;
+        let cuts = records
+            .array_windows()
+            .map(|[(_, before), (offset, after)]| (before.labels == after.labels, *offset));
+        cuts.filter(|(is_within_series, _)| !(*is_within_series && self.args.replace))
+            .min_by_key(|(is_within_series, offset)| (*is_within_series, offset.abs_diff(last / 2)))
+            .map(|(_, offset)| offset)
     }
 
     /// Counts the samples of the series with these labels by metric. Returns `None` if the credentials may only write, or
@@ -201,4 +205,15 @@ impl<'a> Target<'a> {
             request.from = next;
         }
     }
+}
+
+/// The records of a batch, with their offsets.
+fn parse(batch: &[u8]) -> anyhow::Result<Vec<(usize, HistoryRecord<'_>)>> {
+    let (mut records, mut offset) = (Vec::new(), 0);
+    while offset < batch.len() {
+        let record = HistoryRecord::read(&batch[offset..])?;
+        records.push((offset, record));
+        offset += record.bytes;
+    }
+    Ok(records)
 }

@@ -22,9 +22,7 @@ use crate::transfer::import::args::BlocksImportArgs;
 use crate::transfer::import::checkpoint::{Task, hash};
 use crate::transfer::import::retention::RetentionCheck;
 use crate::transfer::import::sink::{Origin, Sink};
-use crate::transfer::selection::{
-    ALL_TIME, Times, days_of, describe_days, intersection, is_selected, within_day,
-};
+use crate::transfer::selection::{ALL_TIME, Times, days_of, describe_days, intersection, within_day};
 
 /// Thanos's largest blocks have this many days, counted from the Unix epoch. The parts of an import take turns with them.
 const PERIOD_DAYS: i64 = 14;
@@ -126,7 +124,7 @@ impl<'a> Blocks<'a> {
         let labels = with_labels(own_labels, &readers[0].block.group);
         let is_replicated = readers.iter().any(|reader| !reader.block.replica.is_empty());
         let is_wanted = |reader: &&mut BlockReader<'_>| {
-            is_selected(&self.selectors, &with_labels(&labels, &reader.block.replica))
+            sink.select(&self.selectors, &with_labels(&labels, &reader.block.replica))
         };
         let mut readers = Vec::from_iter(readers.iter_mut().filter(is_wanted));
 
@@ -201,6 +199,10 @@ fn with_labels(labels: &Labels, external: &Labels) -> Labels {
 impl Source for Blocks<'_> {
     fn describe(&self) -> String {
         self.args.folder.display().to_string()
+    }
+
+    fn selectors(&self) -> &[String] {
+        &self.args.what.selectors
     }
 
     fn options(&self) -> String {

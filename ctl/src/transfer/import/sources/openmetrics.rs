@@ -86,7 +86,6 @@ impl Source for OpenMetricsFile<'_> {
             _ => Box::new(File::open(self.path).with_context(unreadable)?),
         };
         let size = self.metadata.as_ref().map_or(f64::INFINITY, |metadata| metadata.len() as f64);
-        let imported_lines: u64 = sink.state.cursor.as_ref().map_or(Ok(0), |cursor| cursor.parse())?;
         let now_ms = now_ms();
 
         let mut buffered = Buffered::default();
@@ -105,7 +104,7 @@ impl Source for OpenMetricsFile<'_> {
             if let Some(declaration) = line.strip_prefix("# TYPE ") {
                 bounds = Bounds::of(declaration);
             }
-            if number <= imported_lines || line.is_empty() || line.starts_with('#') {
+            if line.is_empty() || line.starts_with('#') {
                 continue;
             }
 
@@ -115,14 +114,12 @@ impl Source for OpenMetricsFile<'_> {
             buffered.add(labels, sample);
             if buffered.bytes >= BUFFERED_BYTES_MAX {
                 std::mem::take(&mut buffered).push_to(sink)?;
-                sink.checkpoint(Some(number.to_string()), (position as f64 / size).min(1.0))?;
+                sink.report_progress((position as f64 / size).min(1.0));
             }
         }
 
         if !has_ended {
-            bail!(
-                "{name} does not end with # EOF and may be truncated; some of its samples may already have been imported"
-            );
+            bail!("{name} does not end with # EOF and may be truncated; nothing was imported");
         }
         buffered.push_to(sink)
     }

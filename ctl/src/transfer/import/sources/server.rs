@@ -90,6 +90,10 @@ impl Source for Server<'_> {
         self.connection.client.address().to_owned()
     }
 
+    fn selectors(&self) -> &[String] {
+        &self.args.what.selectors
+    }
+
     fn options(&self) -> String {
         let headers =
             Vec::from_iter(self.args.source_header.iter().filter(|(name, _)| name != AUTHORIZATION));

@@ -179,6 +179,10 @@ impl<'a, 's> DayReader<'a, 's> {
                     continue;
                 }
 
+                // A selector with options for the server does not match labels.
+                self.sink.state.matched.insert(at);
+                self.sink.select(&server.selectors, &labels);
+
                 let hash = self.hasher.hash_one(&labels);
                 let mut columns = self.sink.columns(&labels, &mut series);
                 columns.clip(*unread.start(), *unread.end(), false);
