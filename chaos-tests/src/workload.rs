@@ -15,7 +15,7 @@ mod topology;
 
 use std::ops::Range;
 
-pub use blocks::write_blocks;
+pub use blocks::{write_block, write_blocks};
 pub use deployment::{ReferenceDeployment, TENANTS};
 pub use incident::{Culprit, Incident};
 pub use requests::{deliver, otlp_deltas, write_requests};

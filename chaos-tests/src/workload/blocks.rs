@@ -1,5 +1,6 @@
 //! Writes the workload as TSDB blocks.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
@@ -46,6 +47,25 @@ pub fn write_blocks(series: &[WorkloadSeries], times: Range<i64>, dir: &Path) ->
         }
     }
     Ok(samples)
+}
+
+/// Writes the samples of compressed remote write requests as one block. No series may occur twice.
+pub fn write_block(requests: &[Vec<u8>], dir: &Path) -> Result<()> {
+    let mut all = BTreeMap::new();
+    for request in requests {
+        let request = snap::raw::Decoder::new().decompress_vec(request)?;
+        for mut series in QueryResult::decode(&request[..])?.timeseries {
+            let labels = Labels::from_pairs(series.labels.iter().map(|label| (&*label.name, &*label.value)))?;
+            all.insert(labels, take_columns(&mut series).0);
+        }
+    }
+
+    let mut block = BlockWriter::create(dir)?;
+    for (labels, columns) in all {
+        block.add(&labels, &chunks_of(&columns), columns.len())?;
+    }
+    block.finish()?;
+    Ok(())
 }
 
 fn columns_of(series: &WorkloadSeries, times: Range<i64>) -> Result<SeriesColumns> {

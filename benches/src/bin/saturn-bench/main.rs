@@ -12,6 +12,7 @@ mod compare;
 mod credentials;
 mod derived;
 mod encryption;
+mod history;
 mod import;
 mod ingest;
 mod kubernetes;
@@ -60,6 +61,8 @@ enum Benchmark {
     Derived(derived::Options),
     /// CPU time and disk usage with encryption at rest, compared with none.
     Encryption(encryption::Options),
+    /// CPU time and duration of writing a year of history, compared with VictoriaMetrics.
+    History(history::Options),
     /// Samples per second, CPU and bytes per sample.
     Ingest(ingest::Options),
     /// CPU time and memory of Kubernetes dashboards and rules, compared with VictoriaMetrics.
@@ -119,6 +122,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Credentials(options) => credentials::execute(options),
         Benchmark::Derived(options) => derived::execute(options),
         Benchmark::Encryption(options) => encryption::execute(options),
+        Benchmark::History(options) => history::execute(options),
         Benchmark::Ingest(options) => ingest::execute(options),
         Benchmark::Kubernetes(options) => kubernetes::execute(options),
         Benchmark::Labels(options) => labels::execute(options),
