@@ -112,6 +112,10 @@ fn parameters(request: &Request) -> Result<BatchParameters, IngestError> {
             parameters.day
         )));
     }
+    let day = parameters.day..parameters.day.saturating_add(DAY_MS);
+    if [parameters.start, parameters.end].iter().flatten().any(|time_ms| !day.contains(time_ms)) {
+        return Err(IngestError::invalid("start and end must lie within the day"));
+    }
     if parameters.replace && parameters.interleave {
         return Err(IngestError::invalid("replace and interleave exclude each other"));
     }
@@ -255,4 +259,22 @@ fn encode(
         (shard, encoder.finish_shard().into())
     };
     Ok(by_shard(writer, time_ms, series.keys()).into_iter().map(of_shard).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    #[test]
+    fn the_range_of_a_replacement_must_lie_within_its_day() {
+        let is_accepted = |range: &str| {
+            let request = Request::post(format!("/?day=0&replace=true&{range}"));
+            parameters(&request.header(CONTENT_TYPE, BATCH_TYPE).body(Body::empty()).unwrap()).is_ok()
+        };
+        assert!(is_accepted("start=0&end=86399999"));
+        assert!(!is_accepted("start=86400000"));
+        assert!(!is_accepted(&format!("end={}", i64::MIN)));
+    }
 }
