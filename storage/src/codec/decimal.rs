@@ -171,8 +171,12 @@ pub(super) fn decimals_at(
     numbers: &mut Vec<i64>,
     patches: &mut Vec<usize>,
 ) -> bool {
-    numbers.clear();
     patches.clear();
+    if are_small_decimals(values, exponent, numbers) {
+        return true;
+    }
+
+    numbers.clear();
     let limit = values.len() / 16;
     let first = values.iter().find_map(|value| decimal(*value, exponent));
     let Some(mut last) = first else {
@@ -189,6 +193,23 @@ pub(super) fn decimals_at(
         }
     }
     true
+}
+
+/// The usual case of [`decimals_at`], in vector instructions: there are no patches, and each `m` is below 2^51.
+fn are_small_decimals(values: &[f64], exponent: u8, numbers: &mut Vec<i64>) -> bool {
+    /// 1.5 * 2^52. Adding it rounds such a number, and leaves it in the low bits.
+    const ROUNDER: f64 = 6_755_399_441_055_744.0;
+
+    let power = POWERS[usize::from(exponent)];
+    let mut misfits = 0;
+    numbers.resize(values.len(), 0);
+    for (number, value) in numbers.iter_mut().zip(values) {
+        let sum = value * power + ROUNDER;
+        let restored = if exponent == 0 { sum - ROUNDER } else { (sum - ROUNDER) / power };
+        misfits |= (restored.to_bits() ^ value.to_bits()) | (sum.to_bits() ^ ROUNDER.to_bits()) >> 52;
+        *number = sum.to_bits().wrapping_sub(ROUNDER.to_bits()).cast_signed();
+    }
+    misfits == 0
 }
 
 /// Chooses the scale with the cheapest near-decimal encoding of `values`, from a sample of adjacent pairs.

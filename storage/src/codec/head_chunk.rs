@@ -240,6 +240,30 @@ impl HeadChunk {
         true
     }
 
+    /// Appends ascending timestamps without values, for a block. Returns how many fit.
+    fn append_times(&mut self, timestamps: &[i64]) -> usize {
+        let mut rest = &timestamps[..timestamps.len().min(usize::from(HEAD_CHUNK_SAMPLES_MAX - self.count))];
+        let before = self.len();
+        while let Some(first) = rest.split_off_first()
+            && self.append(*first, 0.0)
+        {
+            if self.flags & TIME_RUN == 0 {
+                continue;
+            }
+            let last = self.buffer.len() - usize::from(self.time_bytes);
+            let mut run = self.buffer[last];
+            while run < RUN_END
+                && let [next, later @ ..] = rest
+                && next.wrapping_sub(self.grid) == i64::from(self.interval)
+            {
+                (run, self.grid, rest) = (run + 1, *next, later);
+            }
+            self.count += u16::from(run - self.buffer[last]);
+            self.buffer[last] = run;
+        }
+        self.len() - before
+    }
+
     /// Appends the usual sample: it continues a run of timestamps, and its value repeats or changes a little.
     /// Returns `false` and changes nothing for any other.
     #[inline]

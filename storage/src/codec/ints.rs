@@ -34,7 +34,7 @@
 //!
 //! The column stores neither its count nor its end in bytes; the format around it stores the count.
 
-mod bitpack;
+pub(super) mod bitpack;
 mod huffman;
 pub(super) mod plan;
 pub(super) mod reconstruct;

@@ -1,4 +1,4 @@
-//! AVX2 versions of the inner decoding loops.
+//! AVX2 versions of the inner decoding loops, and of the slowest loop of the encoder.
 //!
 //! Each function processes a prefix of its input, returns the length of that prefix, and leaves the rest to
 //! the equivalent scalar loop. On other processors the prefix is empty. The results are equal bit for bit
@@ -17,6 +17,7 @@
 )]
 #![cfg_attr(not(target_arch = "x86_64"), expect(unused_variables, reason = "only x86-64 has vector loops"))]
 
+use super::ints::bitpack::LengthCounts;
 use super::ints::reconstruct::Reconstructor;
 
 /// The conversion from decoded integers to float values.
@@ -38,6 +39,15 @@ pub(super) fn unpack(window: &[u8], width: usize, numbers: &mut [u64]) -> usize 
     #[cfg(target_arch = "x86_64")]
     if let Some(avx2) = x86::Avx2::detect() {
         return avx2.unpack(window, width, numbers);
+    }
+    0
+}
+
+/// Adds the bit lengths of at most a block of numbers to `counts`. Returns how many numbers were counted.
+pub(super) fn count_lengths(block: &[u64], counts: &mut LengthCounts) -> usize {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(avx2) = x86::Avx2::detect() {
+        return avx2.count_lengths(block, counts);
     }
     0
 }
@@ -86,7 +96,7 @@ mod x86 {
     use std::arch::x86_64::*;
 
     use super::super::ints::reconstruct::Order;
-    use super::{FloatConversion, Reconstructor};
+    use super::{FloatConversion, LengthCounts, Reconstructor};
 
     /// The largest width that [`Avx2::unpack`] handles.
     const WIDTH_MAX: usize = 29;
@@ -114,6 +124,11 @@ mod x86 {
             }
         }
 
+        pub(super) fn count_lengths(self, block: &[u64], counts: &mut LengthCounts) -> usize {
+            // SAFETY: the processor has AVX2.
+            unsafe { count_lengths(block, counts) }
+        }
+
         pub(super) fn numbers(
             self,
             reconstructor: &mut Reconstructor,
@@ -136,6 +151,48 @@ mod x86 {
             // SAFETY: the processor has AVX2, and both slices have this length; `f64` may have any bits.
             unsafe { values_avx2(reconstructor, conversion, residuals, out.as_mut_ptr().cast()) }
         }
+    }
+
+    /// Takes the length of each number below 2^52 from the exponent of `number + 0.5` as a float, and compares the lengths
+    /// of 32 numbers at a time with each possible one.
+    #[target_feature(enable = "avx2")]
+    fn count_lengths(block: &[u64], counts: &mut LengthCounts) -> usize {
+        const LIMIT: f64 = 4_503_599_627_370_496.0;
+
+        assert!(block.len() <= 128);
+        let quads = block.as_chunks::<4>().0;
+        let longest = u64::BITS - block.iter().fold(0, |all, number| all | number).leading_zeros();
+        if longest > 52 {
+            return 0;
+        }
+
+        // Unused bytes stay 0, so the lengths are stored plus one.
+        let mut lengths = [_mm256_setzero_si256(); 4];
+        for (bytes, quads) in lengths.iter_mut().zip(quads.chunks(8)) {
+            for quad in quads {
+                let [a, b, c, d] = quad.map(u64::cast_signed);
+                let sum =
+                    _mm256_or_pd(_mm256_castsi256_pd(_mm256_set_epi64x(d, c, b, a)), _mm256_set1_pd(LIMIT));
+                let exponents =
+                    _mm256_srli_epi64::<52>(bits(_mm256_sub_pd(sum, _mm256_set1_pd(LIMIT - 0.5))));
+                let own = _mm256_sub_epi64(exponents, _mm256_set1_epi64x(1021));
+                *bytes = _mm256_or_si256(_mm256_slli_epi64::<8>(*bytes), own);
+            }
+        }
+
+        let mut left = 4 * quads.len();
+        for length in (0..=longest).rev() {
+            let wanted = _mm256_set1_epi8((length + 1).to_le_bytes()[0].cast_signed());
+            let equal =
+                lengths.map(|bytes| _mm256_movemask_epi8(_mm256_cmpeq_epi8(bytes, wanted)).count_ones());
+            let count: u32 = equal.iter().sum();
+            counts[length as usize] += count;
+            left -= count as usize;
+            if left == 0 {
+                break;
+            }
+        }
+        4 * quads.len()
     }
 
     /// # Safety

@@ -58,7 +58,13 @@ pub(crate) fn encode_timestamps(
     assert!(timestamps.windows(2).all(|pair| pair[0] < pair[1]), "timestamps ascend");
     let Scratch { buffers, numbers: skips, residuals: jitter, .. } = scratch;
     let mut interval = sampled_interval(timestamps);
-    fill_grid(timestamps, interval, skips, jitter);
+    let steps = timestamps.iter().zip(&timestamps[1..]).map(|(before, time)| time.wrapping_sub(*before));
+    if steps.fold(0, |differences, step| differences | step ^ interval) == 0 {
+        skips.clear();
+        jitter.clear();
+    } else {
+        fill_grid(timestamps, interval, skips, jitter);
+    }
     let mut skip_plan = any_nonzero(skips).then(|| choose_plan(skips, effort, buffers));
     let mut jitter_plan = any_nonzero(jitter).then(|| choose_plan(jitter, effort, buffers));
     if let Some(plan) = &skip_plan {

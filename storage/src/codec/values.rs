@@ -61,6 +61,14 @@ impl ValueFlags {
     const NOT_FINITE: u8 = 0x20;
 
     fn of(values: &[f64]) -> Self {
+        // The usual case, in vector instructions.
+        let mask = |is_true: bool| u64::from(is_true).wrapping_neg();
+        if values.iter().fold(u64::MAX, |all, value| all & mask(value.abs() < f64::INFINITY)) > 0 {
+            let pairs = values.iter().zip(&values[1..]);
+            let resets = pairs.fold(0, |any, (before, value)| any | mask(value < before));
+            return Self(if resets > 0 { Self::RESET } else { 0 });
+        }
+
         let mut flags = 0;
         let mut last = f64::NEG_INFINITY;
         for value in values {

@@ -327,8 +327,8 @@ impl DownsampledSamples {
             });
         }
         if decreases_often {
-            add(GapAggregate::Min, |around| omitted_between(around).iter().copied().fold(f64::NAN, f64::min));
-            add(GapAggregate::Max, |around| omitted_between(around).iter().copied().fold(f64::NAN, f64::max));
+            add(GapAggregate::Min, |around| extreme(omitted_between(around), |a, b| a < b));
+            add(GapAggregate::Max, |around| extreme(omitted_between(around), |a, b| a > b));
             if is_counter || mostly_rises() {
                 add(GapAggregate::ResetCorrection, |around| {
                     around.windows(2).filter(|pair| pair[1] < pair[0]).fold(0.0, |lost, pair| lost + pair[0])
@@ -410,6 +410,17 @@ fn count_pairs(values: &[f64], predicate: impl Fn(f64, f64) -> bool) -> usize {
         .iter()
         .zip(&values[1..])
         .fold(0, |count, (before, value)| count + usize::from(predicate(*before, *value)))
+}
+
+/// The value that beats all others. It is NaN only if all are. Four searches run at once, like the sums of [`sum`].
+fn extreme(values: &[f64], beats: impl Fn(f64, f64) -> bool) -> f64 {
+    let better = |best: f64, value: &f64| if beats(*value, best) { *value } else { best };
+    let first = values.iter().copied().find(|value| !value.is_nan()).unwrap_or(f64::NAN);
+    let (several, rest) = values.as_chunks::<4>();
+    let best = several
+        .iter()
+        .fold([first; 4], |best, values| std::array::from_fn(|at| better(best[at], &values[at])));
+    best.iter().chain(rest).fold(first, better)
 }
 
 /// A compensated sum: the running total and its rounding error.

@@ -38,8 +38,7 @@ impl HeadBlock {
         let (mut blocks, mut times) = (Vec::new(), HeadChunk::default());
         while !values.is_empty() {
             times.clear();
-            let rest = &timestamps[timestamps.len() - values.len()..];
-            let count = rest.iter().take_while(|time| times.append(**time, 0.0)).count();
+            let count = times.append_times(&timestamps[timestamps.len() - values.len()..]);
             blocks.push(Self::new(&times, &values[..count]));
             values = &values[count..];
         }

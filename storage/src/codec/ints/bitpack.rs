@@ -22,9 +22,6 @@ pub(in crate::codec) const BLOCK: usize = 128;
 /// In the width byte: patches follow.
 const PATCHED: u8 = 0x80;
 
-/// Counting this many numbers takes less time than clearing and adding up several tables.
-const SHORT_COLUMN_MAX: usize = 96;
-
 /// The size of a patch, by the number of bits by which its number exceeds the width.
 const PATCH_BITS: [u32; 65] = {
     let mut bits = [0; 65];
@@ -41,44 +38,12 @@ pub(in crate::codec) type LengthCounts = [u32; 65];
 
 /// Counts the bit lengths of these numbers.
 pub(in crate::codec) fn count_lengths(numbers: &[u64]) -> LengthCounts {
-    if numbers.len() <= SHORT_COLUMN_MAX {
-        let mut counts = [0; 65];
-        for number in numbers {
-            counts[quick_bit_length(*number)] += 1;
-        }
-        return counts;
-    }
-
-    // Four tables, because neighbours often have the same length, and a count must be stored before it is
-    // loaded again. There are 128 rows so that no index needs a check.
-    let mut rows = [[0_u32; 4]; 128];
-    let (groups, remainder) = numbers.as_chunks::<4>();
-    for group in groups {
-        for (table, number) in group.iter().enumerate() {
-            let count = &mut rows[quick_bit_length(*number) & 127][table];
-            *count = count.wrapping_add(1);
-        }
-    }
-    for number in remainder {
-        rows[bit_length(*number) as usize][0] += 1;
-    }
-
     let mut counts = [0; 65];
-    for (count, [a, b, c, d]) in counts.iter_mut().zip(&rows) {
-        *count = a + b + c + d;
+    for block in numbers.chunks(BLOCK) {
+        let done = simd::count_lengths(block, &mut counts);
+        block[done..].iter().for_each(|number| counts[bit_length(*number) as usize] += 1);
     }
     counts
-}
-
-/// Computes [`bit_length`] from the exponent of a conversion to `f64`. The leading-zeros instruction that all
-/// x86-64 processors have takes several times as long on some of them.
-fn quick_bit_length(number: u64) -> usize {
-    // Without the bit below the highest, rounding cannot reach the next power of two. Numbers from 2^63 on
-    // are negative here, and their sign makes a large exponent.
-    let signed = (number & !(number >> 1)).cast_signed();
-    let exponent = crate::codec::decimal::to_float(signed).to_bits().to_le_bytes();
-    let exponent = usize::from(u16::from_le_bytes([exponent[6], exponent[7]]) >> 4);
-    exponent.saturating_sub(1022).min(64)
 }
 
 /// The cheapest width of a block with these bit lengths, and its cost in bits without the width byte.
@@ -133,15 +98,23 @@ pub(in crate::codec) fn encode_block(block: &[u64], width: u32, out: &mut Vec<u8
     } else {
         out.push(width_byte);
     }
-    let mut writer = BitWriter::new(out);
-    for number in block {
-        writer.put(number & mask, width);
-    }
-    writer.finish();
-    for (index, number) in block.iter().enumerate().filter(|(_, number)| **number > mask) {
+    pack(block, width, out);
+    for (index, number) in block.iter().enumerate().filter(|(_, number)| **number > mask).take(patches) {
         out.push(u8::try_from(index).expect("a block has 128 numbers"));
         put_varint(out, number >> width);
     }
+}
+
+/// Appends the low `width` bits of each number.
+fn pack(numbers: &[u64], width: u32, out: &mut Vec<u8>) {
+    let mask = low_mask(width);
+    let mut writer = BitWriter::new(out);
+    let (groups, rest) = if width <= 16 { numbers.as_chunks::<4>() } else { (&[][..], numbers) };
+    for group in groups {
+        writer.put(group.iter().rev().fold(0, |all, number| all << width | number & mask), 4 * width);
+    }
+    rest.iter().for_each(|number| writer.put(number & mask, width));
+    writer.finish();
 }
 
 /// Reads one block into `numbers`, which has its length.
@@ -291,10 +264,14 @@ mod tests {
     }
 
     #[test]
-    fn quick_lengths_are_right() {
+    fn lengths_are_counted_at_every_width() {
         for width in 0..=64 {
-            for number in [low_mask(width), low_mask(width).wrapping_add(1), low_mask(width) & !3] {
-                assert_eq!(quick_bit_length(number), bit_length(number) as usize, "{number:x}");
+            let near = [low_mask(width), low_mask(width).wrapping_add(1), low_mask(width) & !3, 0, 1];
+            for count in [1, 31, 32, 67, 128, 300] {
+                let numbers = Vec::from_iter(near.into_iter().cycle().take(count));
+                let mut expected = [0; 65];
+                numbers.iter().for_each(|number| expected[bit_length(*number) as usize] += 1);
+                assert_eq!(count_lengths(&numbers), expected, "{count} numbers of {width} bits");
             }
         }
     }
