@@ -125,6 +125,7 @@ pub async fn read_body(
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(BodyError::TooLarge { bytes_max });
     }
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(0);
     let mut bytes = Vec::new();
     loop {
         let frame = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
@@ -135,6 +136,11 @@ pub async fn read_body(
             return Err(BodyError::TooLarge { bytes_max });
         }
         taken.grow(data.len())?;
+        // Few steps mean few copies. A client that announces much and sends little still gets little.
+        let needed = bytes.len() + data.len();
+        if needed > bytes.capacity() && needed <= announced {
+            bytes.reserve_exact(announced.min(16 * needed) - bytes.len());
+        }
         bytes.extend_from_slice(&data);
     }
     Ok((bytes.into(), taken))

@@ -9,7 +9,7 @@
 //! finds them in the request again ([`LabelSource`]). Invalid series and samples are skipped and named in the
 //! response; the rest is stored.
 
-use std::cell::LazyCell;
+use std::cell::{Cell, LazyCell};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,9 +35,9 @@ use crate::rejections::Rejections;
 /// Approximate size of a series with one sample in a request.
 const SERIES_BYTES: usize = 200;
 
-/// The thresholds of [`Batches::is_history`]. The backlog of a live client has fewer samples of each series.
-const HISTORY_SAMPLES_MIN: usize = 10_000;
-const HISTORY_SAMPLES_PER_SERIES_MIN: usize = 120;
+/// The batch of a series with this many samples grows once for all of them.
+const LONG_SERIES_SAMPLES: usize = 500;
+/// The samples of history are older than this.
 const HISTORY_AGE_MS: i64 = 3_600_000;
 
 /// An unused fingerprint is evicted after one to two of these periods.
@@ -53,6 +53,11 @@ pub(crate) trait DecodedSeries {
 
     /// Calls `visit` with each float sample, and returns the counts of the series' other contents.
     fn walk_samples(&self, visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError>;
+
+    /// The approximate number of float samples, if there are many.
+    fn samples_estimate(&self) -> usize {
+        1
+    }
 
     /// Calls `visit` with each native histogram, or with its validation error.
     fn walk_histograms(
@@ -186,16 +191,13 @@ pub(crate) struct Batches {
 impl Batches {
     /// The time of the latest sample.
     pub(crate) fn newest(&self) -> Option<TimestampMs> {
-        let latest = self.shards.iter().filter_map(|write| write.batch.timestamps.iter().max());
-        latest.max().copied().map(TimestampMs)
+        let latest = self.shards.iter().filter(|write| !write.batch.timestamps.is_empty());
+        latest.map(|write| TimestampMs(write.batch.timestamps.iter().copied().fold(i64::MIN, i64::max))).max()
     }
 
     /// Whether the request copies history: it has many samples of each series, and all of them are old.
     pub(crate) fn is_history(&self, now_ms: i64) -> bool {
-        let total =
-            |of: fn(&ShardBatch) -> usize| self.shards.iter().map(|write| of(&write.batch)).sum::<usize>();
-        let samples = total(ShardBatch::sample_count);
-        samples >= HISTORY_SAMPLES_MIN.max(HISTORY_SAMPLES_PER_SERIES_MIN * total(ShardBatch::series_count))
+        ShardWrite::are_bulk(&self.shards)
             && self.newest().is_some_and(|newest| newest.0 < now_ms - HISTORY_AGE_MS)
     }
 
@@ -295,6 +297,7 @@ struct CurrentSeries<'a, 'b> {
     fingerprint: Fingerprint,
     /// The number of the series in the request.
     index: u32,
+    samples_estimate: usize,
     /// The time range of the last sample's generation, and the index of its batch.
     last: Option<(&'a RangeInclusive<i64>, usize)>,
 }
@@ -317,6 +320,10 @@ impl CurrentSeries<'_, '_> {
         if members.last() != Some(&self.index) {
             batch.push_series(self.fingerprint);
             members.push(self.index);
+            if self.samples_estimate >= LONG_SERIES_SAMPLES {
+                batch.timestamps.reserve(self.samples_estimate);
+                batch.values.reserve(std::mem::take(&mut self.samples_estimate));
+            }
             if self.writes.is_shared {
                 batch.series_tenants.push(self.tenant.clone());
             }
@@ -425,6 +432,7 @@ impl<'a> BatchBuilder<'a> {
             tenant: self.tenant,
             shards: self.shards,
             index: self.writes.series,
+            samples_estimate: series.samples_estimate(),
             writes: &mut self.writes,
             fingerprint,
             last: None,
@@ -433,8 +441,10 @@ impl<'a> BatchBuilder<'a> {
         let mut invalid: Option<(InvalidHistogram, usize)> = None;
         let times = &self.times;
         let kept_from_ms = LazyCell::new(|| times.kept_from_ms(|| labels_of(series)));
+        let usual_from_ms = Cell::new(*times.usual.start());
         let is_valid = |time: TimestampMs| {
-            times.usual.contains(&time.0) || times.accepts_unusual(time.0, &|| *kept_from_ms)
+            (usual_from_ms.get()..=*times.usual.end()).contains(&time.0)
+                || times.accepts_unusual(time.0, &usual_from_ms, &|| *kept_from_ms)
         };
         let written = &mut self.written;
         let dedup = self.dedup;

@@ -1,6 +1,7 @@
 //! Finds the samples that no retention period would keep, so that they are rejected instead of deleted after their
 //! acknowledgement.
 
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 
@@ -29,12 +30,26 @@ impl AcceptedTimes {
         Self { allowed, usual, expiry: None, now_ms }
     }
 
-    /// Checks a timestamp that is not usual. Inlined, it would slow down the loop over all samples.
+    /// Checks a timestamp that is not usual. If an old one passes, the usual times of its series begin earlier from now on.
+    /// Inlined, this would slow down the loop over all samples.
     #[inline(never)]
-    pub(crate) fn accepts_unusual(&self, time_ms: i64, kept_from_ms: &dyn Fn() -> i64) -> bool {
-        self.allowed.contains(&time_ms)
-            && WrongUnit::detect_ms(time_ms, self.now_ms).is_none()
-            && (time_ms >= self.now_ms.saturating_sub(RETENTION_MS_MIN) || time_ms >= kept_from_ms())
+    pub(crate) fn accepts_unusual(
+        &self,
+        time_ms: i64,
+        usual_from_ms: &Cell<i64>,
+        kept_from_ms: &dyn Fn() -> i64,
+    ) -> bool {
+        if !self.allowed.contains(&time_ms) || WrongUnit::detect_ms(time_ms, self.now_ms).is_some() {
+            return false;
+        }
+        if time_ms >= self.now_ms.saturating_sub(RETENTION_MS_MIN) {
+            return true;
+        }
+        let is_kept = time_ms >= kept_from_ms();
+        if is_kept {
+            usual_from_ms.update(|from_ms| from_ms.min(time_ms.max(WrongUnit::passes_from_ms(self.now_ms))));
+        }
+        is_kept
     }
 
     /// See [`ExpiryCheck::kept_from_ms`].

@@ -12,7 +12,7 @@ use saturn_model::{
     Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError,
     decode_label_pairs,
 };
-use saturn_replication::{LabelSource, Tenant};
+use saturn_replication::{LabelSource, ShardWrite, Tenant};
 
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, ShardWrites, WriteSummary};
 use super::metrics::WriteOutcome;
@@ -255,7 +255,7 @@ impl TenantWriter {
             router.divert(&mut batches, &*labels).await?;
         }
 
-        let is_live = !batches.is_history(self.ingest.clock.now_ms());
+        let is_live = !ShardWrite::are_bulk(&batches.shards);
         let started = Instant::now();
         let (written, rejected) =
             batches.write(&self.serving.coordinator, labels).await.map_err(IngestError::unavailable)?;

@@ -242,6 +242,10 @@ impl DecodedSeries for TimeSeries<'_> {
         self.walk_samples(visit)
     }
 
+    fn samples_estimate(&self) -> usize {
+        self.samples_estimate()
+    }
+
     fn walk_histograms(
         &self,
         visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),

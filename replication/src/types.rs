@@ -13,6 +13,18 @@ pub struct ShardWrite {
     pub series: Vec<u32>,
 }
 
+impl ShardWrite {
+    /// Whether a request has many samples of each series, like a copy of history. The backlog of a live client has fewer.
+    pub fn are_bulk(writes: &[Self]) -> bool {
+        const SAMPLES_MIN: usize = 10_000;
+        const SAMPLES_PER_SERIES_MIN: usize = 120;
+
+        let total = |of: fn(&ShardBatch) -> usize| writes.iter().map(|write| of(&write.batch)).sum::<usize>();
+        total(ShardBatch::sample_count)
+            >= SAMPLES_MIN.max(SAMPLES_PER_SERIES_MIN * total(ShardBatch::series_count))
+    }
+}
+
 /// Looks up the labels of a series in the original request. It is called only for series that a replica does
 /// not know.
 pub trait LabelSource: Send + Sync + 'static {

@@ -147,6 +147,10 @@ fn submit<P: Peers>(
 ) {
     let Some(tenant) = request.shards.first().map(|write| &write.batch.tenant) else { return };
     assert!(request.shards.iter().all(|write| write.batch.tenant == *tenant), "a write has one tenant");
+    if ShardWrite::are_bulk(&request.shards) {
+        return drop(deliver(core, WriteGroup::new(placement, Arc::clone(request))));
+    }
+
     let Added { ready, needs_timer } = core.write_groups.add(tenant, placement, Arc::clone(request));
     ready.into_iter().flatten().for_each(|group| send(core, tenant, group));
     if needs_timer {
@@ -163,6 +167,16 @@ fn submit<P: Peers>(
 
 /// Sends a group. When its requests have completed, the next group may be due.
 fn send<P: Peers>(core: &Arc<CoordinatorContext<P>>, tenant: &TenantId, group: WriteGroup) {
+    let delivery = deliver(core, group);
+    let tenant = tenant.clone();
+    tokio::spawn(async move {
+        delivery.completed().await;
+        let core = &delivery.core;
+        core.write_groups.complete(&tenant).into_iter().for_each(|next| send(core, &tenant, next));
+    });
+}
+
+fn deliver<P: Peers>(core: &Arc<CoordinatorContext<P>>, group: WriteGroup) -> Arc<Delivery<P>> {
     let WriteGroup { placement, requests, .. } = group;
     let mut parts: Vec<(ShardId, (usize, usize))> = Vec::new();
     for (at, request) in requests.iter().enumerate() {
@@ -175,10 +189,5 @@ fn send<P: Peers>(core: &Arc<CoordinatorContext<P>>, tenant: &TenantId, group: W
         let record = placement.record(of_shard[0].0).expect("each request has checked its shards");
         (CombinedBatch::new(&delivery.requests, of_shard.iter().map(|(_, part)| *part)), record)
     }));
-    let tenant = tenant.clone();
-    tokio::spawn(async move {
-        delivery.completed().await;
-        let core = &delivery.core;
-        core.write_groups.complete(&tenant).into_iter().for_each(|next| send(core, &tenant, next));
-    });
+    delivery
 }

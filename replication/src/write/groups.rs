@@ -4,6 +4,7 @@
 //! group, which is sent when the earlier requests have completed, when it is full, or after [`WAIT_MAX`]. In a
 //! large cluster, where a group costs a call to each node, it does not leave early when those requests complete.
 //! Tenants never share a group, so that the limits, durability and slow appends of one do not affect another.
+//! Bulk requests bypass the groups, so that no live request waits for them.
 //! The shared batches of a collector count as those of the collector's own tenant.
 
 use std::collections::HashMap;
@@ -34,7 +35,7 @@ pub(crate) struct WriteGroup {
 }
 
 impl WriteGroup {
-    fn new(placement: Arc<Placement>, request: Arc<WriteRequest>) -> Self {
+    pub(crate) fn new(placement: Arc<Placement>, request: Arc<WriteRequest>) -> Self {
         let batch_bytes = request.shards.iter().map(|write| batch_bytes(&write.batch)).sum();
         Self { placement, batch_bytes, request_bytes: request.labels.held_bytes(), requests: vec![request] }
     }

@@ -1,9 +1,11 @@
 //! Tests of concurrent writes, which share their calls to the replicas.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use saturn_model::{Sample, TimestampMs};
 use saturn_replication::{BatchReply, RejectedNewSeries, WriteError};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -54,6 +56,19 @@ async fn a_slow_write_delays_others_only_briefly() {
     let (first, second, third) = tokio::join!(biased; write(&env, 0..1, 2), abandoned, write(&env, 2..3, 2));
     assert!(first.is_ok() && second.is_err() && third.is_ok());
     assert_eq!(started.elapsed(), Duration::from_millis(1025));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_write_waits_for_a_bulk_write() {
+    let env = with_series(2).await;
+    let (mut writes, labels) = request_of(0..1, 2, 1.0);
+    let batch = Arc::make_mut(&mut writes[0].batch);
+    (3..20_000).for_each(|time| batch.push_sample(Sample { timestamp: TimestampMs(time), value: 1.0 }));
+
+    let started = Instant::now();
+    let (bulk, live) = tokio::join!(biased; env.coordinator.write(writes, labels), write(&env, 1..2, 2));
+    assert!(bulk.is_ok() && live.is_ok());
+    assert_eq!(started.elapsed(), Duration::from_millis(5));
 }
 
 #[tokio::test(start_paused = true)]

@@ -54,7 +54,7 @@ impl WrongUnit {
         // Nearly all timestamps end here.
         if time
             .checked_mul(unit_ns)
-            .is_some_and(|ns| (now_ms / 2..=now_ms + DAY_MS).contains(&(ns / 1_000_000)))
+            .is_some_and(|ns| (Self::passes_from_ms(now_ms)..=now_ms + DAY_MS).contains(&(ns / 1_000_000)))
         {
             return None;
         }
@@ -69,6 +69,11 @@ impl WrongUnit {
     /// The timestamp in milliseconds, converted from the unit that it appears to be in.
     pub fn corrected_ms(self) -> i64 {
         infer_ms(self.time)
+    }
+
+    /// From this time up to the present, every timestamp in milliseconds passes.
+    pub fn passes_from_ms(now_ms: i64) -> i64 {
+        now_ms / 2
     }
 
     /// Checks a timestamp in milliseconds.

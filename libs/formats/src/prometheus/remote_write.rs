@@ -177,10 +177,22 @@ impl<'a> TimeSeries<'a> {
         let mut contents = SeriesContents::default();
         let mut fields = FieldReader::new(self.bytes, self.offset);
         fields.at = short_labels_end(self.bytes);
-        while let Some(sample) = next_sample(self.bytes, &mut fields, &mut contents)? {
+        loop {
+            let sample = if let Some(sample) = usual_sample(&self.bytes[fields.at..]) {
+                fields.at += USUAL_SAMPLE_BYTES;
+                sample
+            } else if let Some(sample) = next_sample(&mut fields, &mut contents)? {
+                sample
+            } else {
+                return Ok(contents);
+            };
             visit(sample);
         }
-        Ok(contents)
+    }
+
+    /// The approximate number of samples, if there are many.
+    pub fn samples_estimate(&self) -> usize {
+        self.bytes.len() / USUAL_SAMPLE_BYTES
     }
 }
 
@@ -291,14 +303,9 @@ fn walk_label(bytes: &[u8], offset: usize) -> Result<(&str, &str), WireError> {
 /// Reads the fields of a series up to its next sample, and counts the others.
 #[inline]
 fn next_sample(
-    series: &[u8],
     fields: &mut FieldReader<'_>,
     contents: &mut SeriesContents,
 ) -> Result<Option<Sample>, WireError> {
-    if let Some(sample) = usual_sample(&series[fields.at..]) {
-        fields.at += USUAL_SAMPLE_BYTES;
-        return Ok(Some(sample));
-    }
     while let Some(field) = fields.next()? {
         match field {
             Field::Bytes(2, bytes) => return walk_sample(bytes, fields.offset_of(bytes)).map(Some),
