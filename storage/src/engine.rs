@@ -380,6 +380,21 @@ impl Engine {
         maintenance::clean(&self.inner.store)
     }
 
+    /// Whether [`Engine::use_latest_format`] was ever called for this directory.
+    pub fn has_latest_format(&self) -> bool {
+        self.inner.store.has_latest_format.load(Ordering::Acquire)
+    }
+
+    /// Switches to the storage format of this release, which earlier ones reject. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` on IO errors.
+    pub fn use_latest_format(&self) -> Result<(), StorageError> {
+        self.inner.store.rocks.set_version(crate::segments::keys::FORMAT_VERSION)?;
+        self.inner.store.has_latest_format.store(true, Ordering::Release);
+        Ok(())
+    }
+
     /// Sets the tenants whose conflicting samples are intended, and therefore neither counted nor logged.
     pub fn set_expected_conflicts(&self, expected: PerTenant<bool>) {
         *self.inner.store.metrics.conflicts.expected.write() = expected;

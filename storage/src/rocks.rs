@@ -22,7 +22,7 @@ use crate::engine::options::EngineOptions;
 use crate::error::StorageError;
 use crate::segments::day_rows;
 use crate::segments::keys::{
-    FORMAT_VERSION, META_DELETED, META_NEXT_SEGMENT, META_ORDINALS, META_REPLAY_FROM, META_RESIDENT,
+    FORMAT_VERSION_ROLLBACK, META_DELETED, META_NEXT_SEGMENT, META_ORDINALS, META_REPLAY_FROM, META_RESIDENT,
     META_SEGMENT, META_VERSION, META_WRITES, Segment, SegmentKey, SeriesRow, TierSegment, Tombstone, Window,
 };
 
@@ -206,7 +206,7 @@ impl Rocks {
     /// Records that the directory is complete, and where replay starts.
     pub(crate) fn initialise(&self, replay_from: u64) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_VERSION, FORMAT_VERSION.to_le_bytes());
+        batch.put_cf(self.family(META), META_VERSION, FORMAT_VERSION_ROLLBACK.to_le_bytes());
         batch.put_cf(self.family(META), META_REPLAY_FROM, replay_from.to_le_bytes());
         self.write_durably(batch)
     }
@@ -499,13 +499,6 @@ impl TableWriter<'_> {
 
 #[cfg(test)]
 impl Rocks {
-    /// Makes the data look like another version's.
-    pub(crate) fn pretend_version(&self, version: u32) {
-        let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_VERSION, version.to_le_bytes());
-        self.write_durably(batch).expect("written");
-    }
-
     /// Converts a closed database to the layout from before exemplars existed.
     pub(crate) fn drop_auxiliary_family(path: &Path) {
         let cache = Cache::new_lru_cache(1 << 20);

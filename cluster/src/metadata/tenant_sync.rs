@@ -20,7 +20,7 @@ use saturn_storage::{
     Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention, SeriesSketches,
 };
 
-use crate::membership::metadata_version::OLDEST_VERSION;
+use crate::membership::metadata_version::{OLDEST_VERSION, SUPPORTED_VERSION};
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{GroupId, ProposeError};
@@ -292,6 +292,7 @@ impl TenantSync {
                 apply_to_storage(&self.engine, now, shards, self.parsers);
                 self.applied = Some((Arc::clone(now), shards));
             }
+            self.upgrade_storage().await;
             let is_leader =
                 self.leader_client.groups.status(GroupId::CLUSTER).is_some_and(|status| status.is_leader);
             if is_leader && let Err(error) = self.lead(&placement).await {
@@ -299,6 +300,16 @@ impl TenantSync {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             tokio::time::sleep(if is_decided { POLL_EVERY } else { POLL_FAST }).await;
+        }
+    }
+
+    /// Switches to the latest storage format once no member can be rolled back.
+    async fn upgrade_storage(&self) {
+        if self.peer_health.metadata_version().get() >= SUPPORTED_VERSION && !self.engine.has_latest_format()
+        {
+            let engine = self.engine.clone();
+            // After a failed write, the node restarts.
+            let _ = tokio::task::spawn_blocking(move || engine.use_latest_format()).await;
         }
     }
 

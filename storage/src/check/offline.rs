@@ -143,7 +143,8 @@ impl WalRecordInfo {
 struct CallbackSink<F>(F);
 
 impl<F: FnMut(WalRecordInfo)> ReplaySink for CallbackSink<F> {
-    fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String> {
+    fn record(&mut self, mut record: AppendRecord, bytes: usize) -> Result<(), String> {
+        record.expand_runs()?;
         (self.0)(WalRecordInfo::of(&record, bytes));
         Ok(())
     }

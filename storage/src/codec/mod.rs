@@ -11,7 +11,8 @@
 //!   from value columns and `gaps.rs`.
 //! - [`HeadChunk`] (`head_chunk.rs`): the open chunk of one series in the head, in an appendable format. When it is
 //!   full, it becomes a [`HeadBlock`].
-//! - `bitio.rs`: bit streams; `simd.rs`: the inner decoding loops for processors with AVX2.
+//! - [`Run`] (`run.rs`): the head blocks of a backfilled series, which the WAL also stores.
+//! - `bitio.rs`: bit streams; `simd.rs`: the inner loops for processors with AVX2.
 //!
 //! Invariants: every `f64` and every ascending `i64` round-trips bit for bit. Equal columns and effort give
 //! equal bytes on every machine (integer costs, fixed order of choices, IEEE 754 operations only). Given
@@ -30,6 +31,7 @@ mod gaps;
 mod head_chunk;
 mod histograms;
 mod ints;
+mod run;
 mod simd;
 #[cfg(test)]
 mod tests;
@@ -40,6 +42,7 @@ mod xor;
 pub(crate) use downsampled::{DownsampledColumns, DownsampledPart, decode_downsampled};
 pub(crate) use head_chunk::{EncodedChunk, HeadBlock, HeadChunk};
 pub(crate) use histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
+pub(crate) use run::Run;
 pub(crate) use timestamps::{TimestampSummary, decode_timestamps, encode_timestamps, summarize_timestamps};
 pub(crate) use values::{class_name, decode_value_range, encode_values};
 

@@ -60,7 +60,7 @@ impl Engine {
         let permit = store.wal().acquire_permit(bytes).await?;
         let shard = store.shard(shard);
         let room = store.series_room(SeriesLimits::default(), store.options.clock.now_ms());
-        let rules = AppendRules { limits: store.auxiliary_limits(), room, lateness: None };
+        let rules = AppendRules { limits: store.auxiliary_limits(), room, lateness: None, logs_runs: false };
         let appended = append_all(Vec::from_iter(shard.lock_for(&batch, None)), store.wal(), rules)?.pop();
         shard.mark_active(&batch.fingerprints, admitted.active_ms, store.idle_threshold());
 

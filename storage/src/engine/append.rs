@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use roaring::RoaringBitmap;
 use saturn_model::{BUCKETS_MAX, Fingerprint, Labels, LostSamples, ShardBatch, TenantId};
@@ -210,6 +211,7 @@ impl<'a> Append<'a> {
             limits: store.auxiliary_limits(),
             room: store.series_room(self.series_limits.of(&first.tenant), self.now_ms),
             lateness: store.watches.lateness(first, store.options.clock.now_ms()),
+            logs_runs: store.has_latest_format.load(Ordering::Acquire),
         };
 
         let storable = screened.map_or(first, |screened| &screened.batch);
@@ -296,8 +298,11 @@ fn validate_batch(batch: &ShardBatch) -> Result<(), StorageError> {
     if !batch.is_consistent() {
         return invalid(format!("the columns of a batch for shard {} have different lengths", batch.shard));
     }
-    let mut timestamps = batch.timestamps.iter().chain(&batch.histograms.timestamps);
-    if let Some(timestamp) = timestamps.find(|t| Window::of(**t).is_none()) {
+    // Times from 1970 to 2109 are in range, and checking their bits is faster.
+    let timestamps = || batch.timestamps.iter().chain(&batch.histograms.timestamps);
+    if timestamps().fold(0, |bits, time| bits | time) >> 42 != 0
+        && let Some(timestamp) = timestamps().find(|time| Window::of(**time).is_none())
+    {
         return invalid(format!("timestamp {timestamp} ms is out of range"));
     }
     if let Some(histogram) = batch.histograms.values.iter().find(|h| h.is_too_large()) {

@@ -26,7 +26,7 @@ use crate::rocks::{CacheHint, Meta, ResidentSeries, Rocks, rebuild, suspects};
 use crate::salvage::loss::Salvage;
 use crate::salvage::startup;
 use crate::segments::flush;
-use crate::segments::keys::{Segment, TierSegment, Tombstone, Window};
+use crate::segments::keys::{FORMAT_VERSION_ROLLBACK, Segment, TierSegment, Tombstone, Window};
 use crate::wal::{self, FIRST_LOG_FILE, Wal, WalOptions};
 use progress::{OpenProgress, Phase};
 use replay::{replay, replay_readable};
@@ -128,7 +128,7 @@ impl EngineOpener {
         progress.enter(Phase::Series, 0);
         let meta = rocks.load_meta()?;
         if meta.is_outdated() {
-            rocks.upgrade()?;
+            rocks.set_version(FORMAT_VERSION_ROLLBACK)?;
         }
         let mut store = Store::new(options, rocks, Arc::clone(&self.metrics), &meta);
         let from_checkpoint = load_checkpoint(&mut store, &meta, wal_state);

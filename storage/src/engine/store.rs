@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
@@ -36,7 +36,7 @@ use crate::segments::compaction::lock::CompactionLock;
 use crate::segments::day_rows::Day;
 use crate::segments::deletion_batches::DeletionBatches;
 use crate::segments::disk_index::cache::DiskIndexCache;
-use crate::segments::keys::{CompactionScope, Segment, Window};
+use crate::segments::keys::{CompactionScope, FORMAT_VERSION, Segment, Window};
 use crate::segments::retention::{Retention, RetentionCheckpoint};
 use crate::segments::stored_days::{StoredDays, Summary};
 use crate::segments::written_windows::WrittenWindows;
@@ -62,6 +62,8 @@ pub(crate) struct Store {
     pub(crate) disk_index_cache: DiskIndexCache,
     pub(crate) rocks: Rocks,
     pub(crate) disk: DiskMonitor,
+    /// Whether the directory has [`FORMAT_VERSION`], which the last release cannot read.
+    pub(crate) has_latest_format: AtomicBool,
     /// Set once the WAL is replayed.
     wal: OnceLock<Wal>,
     /// The WAL position before which the checkpoint has all records, if there is a valid one.
@@ -156,6 +158,7 @@ impl Store {
             tables: Arc::default(),
             stored_days: StoredDays::default(),
             rocks,
+            has_latest_format: AtomicBool::new(meta.version == Some(FORMAT_VERSION)),
             wal: OnceLock::new(),
             checkpoint_position: Mutex::default(),
             unsaved_series: AtomicU64::default(),

@@ -6,6 +6,7 @@
 //! rule of [`saturn_model::resolve`].
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::{Histogram, SeriesColumns, merge_histograms, resolve_histograms};
@@ -18,6 +19,23 @@ const SAMPLE_BYTES: usize = 16;
 /// The number of samples that a histogram counts as in memory accounting.
 fn weight(histogram: &Histogram) -> usize {
     histogram.size_bytes().div_ceil(SAMPLE_BYTES)
+}
+
+/// The histograms of a batch by ordinal. `series` has the range of each entry in the columns. Inserting the entries of one
+/// series separately would take quadratic time if they are out of order.
+pub(crate) fn by_series(
+    series: &[(u32, Range<usize>)],
+    timestamps: &[i64],
+    values: &[Arc<Histogram>],
+) -> Vec<(u32, Vec<i64>, Vec<Arc<Histogram>>)> {
+    let mut entries = series.to_vec();
+    entries.sort_by_key(|(ordinal, _)| *ordinal);
+    let join = |entries: &[(u32, Range<usize>)]| {
+        let positions = entries.iter().flat_map(|(_, range)| range.clone());
+        let (timestamps, values) = positions.map(|at| (timestamps[at], Arc::clone(&values[at]))).unzip();
+        (entries[0].0, timestamps, values)
+    };
+    entries.chunk_by(|a, b| a.0 == b.0).map(join).collect()
 }
 
 /// The histograms of one series: strictly ascending timestamps, and parallel values.

@@ -65,6 +65,17 @@ impl BatchSums {
         self.by_minute.extend((!minute.is_empty()).then_some((minute.start, sum)));
     }
 
+    /// Leaves one sum for each second if there are many, because each may take a pass over the tracked seconds.
+    pub(crate) fn combine(&mut self) {
+        if self.by_second.len() > SECONDS_MAX {
+            self.by_second.sort_unstable_by_key(|(second, _)| *second);
+            self.by_second.dedup_by(|(second, sum), (earlier, total)| {
+                *total = total.wrapping_add(if second == earlier { *sum } else { 0 });
+                second == earlier
+            });
+        }
+    }
+
     /// The sums, each with a timestamp in its minute. A minute may occur several times.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
         let by_second = self.by_second.iter().map(|(second, sum)| (second * SECOND_MS, *sum));

@@ -6,6 +6,7 @@
 use roaring::RoaringBitmap;
 use saturn_model::varint::{put_varint, put_zigzag};
 
+use crate::codec::Run;
 use crate::conflicts::Conflicts;
 use crate::head::minute_sums::MinuteSums;
 use crate::head::periods::Periods;
@@ -42,6 +43,18 @@ struct SeriesEntry {
     buffer: SeriesBuffer,
 }
 
+/// The samples of a batch that are out of order. They are sorted and inserted together, because one request can have any
+/// number of entries for a series.
+#[derive(Debug, Default)]
+pub(crate) struct UnorderedSamples(Vec<UnorderedSample>);
+
+#[derive(Debug)]
+struct UnorderedSample {
+    ordinal: u32,
+    timestamp: i64,
+    value: f64,
+}
+
 impl HeadSamples {
     /// Creates an empty head with capacity for about as many series as `other` has.
     pub(crate) fn with_capacity_of(other: &Self) -> Self {
@@ -53,26 +66,69 @@ impl HeadSamples {
 
     /// Adds samples in any order. Returns the number of new timestamps.
     pub(crate) fn append(&mut self, ordinal: u32, timestamps: &[i64], values: &[f64]) -> usize {
-        self.append_checked(ordinal, timestamps, values, &mut Conflicts::default())
+        let mut unordered = UnorderedSamples::default();
+        let new = self.append_ordered(ordinal, (timestamps, values), None, &mut unordered);
+        new + self.insert_unordered(unordered, |_, _| {})
     }
 
-    /// Like [`HeadSamples::append`], and records the values that conflict with known ones.
-    pub(crate) fn append_checked(
+    /// Adds the samples that are cheap to add, and returns their number. The others go to `unordered`. `run` has the same
+    /// samples, if they are encoded already.
+    #[inline]
+    pub(crate) fn append_ordered(
         &mut self,
         ordinal: u32,
-        timestamps: &[i64],
-        values: &[f64],
-        conflicts: &mut Conflicts,
+        (timestamps, values): (&[i64], &[f64]),
+        run: Option<Run>,
+        unordered: &mut UnorderedSamples,
     ) -> usize {
-        if timestamps.is_empty() {
-            return 0;
-        }
+        let Some((first, last)) = timestamps.first().zip(timestamps.last()) else { return 0 };
         let entry = self.entry_index_or_insert(ordinal);
         let buffer = &mut self.entries[entry].buffer;
         self.periods.add(ordinal, buffer.last_timestamp(), timestamps);
-        let new = buffer.append(ordinal, timestamps, values, conflicts, &mut self.heap_bytes);
+
+        let new = match run.or_else(|| Run::of(timestamps, values)).filter(|_| !buffer.touches(*first, *last))
+        {
+            Some(run) => {
+                buffer.counting_bytes(&mut self.heap_bytes, |buffer| buffer.insert_run(run));
+                timestamps.len()
+            }
+            None => buffer.append_newer(ordinal, timestamps, values, &mut self.heap_bytes),
+        };
+        if new < timestamps.len() {
+            let rest = timestamps[new..].iter().zip(&values[new..]);
+            unordered.0.extend(rest.map(|(timestamp, value)| UnorderedSample {
+                ordinal,
+                timestamp: *timestamp,
+                value: *value,
+            }));
+        }
         self.samples += new;
         new
+    }
+
+    /// Adds the samples that [`HeadSamples::append_ordered`] has left, and returns the number of new timestamps. Calls `changed`
+    /// for each series with new timestamps or conflicts.
+    pub(crate) fn insert_unordered(
+        &mut self,
+        UnorderedSamples(mut all): UnorderedSamples,
+        mut changed: impl FnMut(u32, Conflicts),
+    ) -> usize {
+        let before = self.samples;
+        all.sort_by_key(|sample| (sample.ordinal, sample.timestamp));
+        for of_series in all.chunk_by(|a, b| a.ordinal == b.ordinal) {
+            let ordinal = of_series[0].ordinal;
+            let entry = self.entry_index_or_insert(ordinal);
+            let samples = of_series.iter().map(|sample| (sample.timestamp, sample.value));
+            let mut conflicts = Conflicts::default();
+            let insert = |buffer: &mut SeriesBuffer| buffer.insert_sorted(samples, &mut conflicts);
+            let new = self.entries[entry].buffer.counting_bytes(&mut self.heap_bytes, insert);
+
+            self.samples += new;
+            if new > 0 || conflicts.count > 0 {
+                changed(ordinal, conflicts);
+            }
+        }
+        self.samples - before
     }
 
     /// Loads the buffers of these series into the CPU's cache. In this loop the cache misses overlap, whereas each

@@ -1,14 +1,15 @@
 //! The in-memory samples of one series, compressed, with one sample per timestamp.
 //!
 //! A normal append is newer than all samples and goes to the end of the open chunk, which becomes a block when it is full.
-//! A long run of samples becomes blocks at once. Other out-of-order samples wait in a small sorted list and are merged into the blocks once there are many. Invariants: the
+//! A [`Run`] becomes blocks at once, and many out-of-order samples are merged into the blocks in one pass. Others wait in a
+//! small sorted list until there are many. Invariants: the
 //! blocks and the open chunk ascend and do not overlap; a timestamp is in one of them or in the list, never in both; nothing
 //! in the list is newer than the open chunk. [`resolve`] decides conflicts, so the order of arrival does not matter.
 
 use saturn_model::varint::{put_varint, put_zigzag};
 use saturn_model::{merge_columns, resolve};
 
-use crate::codec::{EncodedChunk, HeadBlock, HeadChunk};
+use crate::codec::{EncodedChunk, HeadBlock, HeadChunk, Run};
 use crate::conflicts::Conflicts;
 use crate::wire::Reader;
 
@@ -17,10 +18,13 @@ use crate::wire::Reader;
 const LATE_MAX: usize = 240;
 /// From this size on, a block is decoded faster than the open chunk.
 const BLOCK_SAMPLES: u16 = 65;
-/// From this length on, ascending samples are encoded as blocks directly.
-const RUN_SAMPLES_MIN: usize = 120;
+/// This many out-of-order samples are merged into the blocks at once, so that each block is decoded only once.
+const MERGED_MIN: usize = 32;
 /// All series begin a chunk after a flush. Their first blocks have this many sizes, so that no scrape seals them all.
 const FIRST_BLOCK_SIZES: u16 = 16;
+
+/// Timestamps and their values.
+type Columns = (Vec<i64>, Vec<f64>);
 
 /// The in-memory samples of one series. It takes 72 bytes plus its buffers.
 #[derive(Clone, Debug, Default)]
@@ -95,44 +99,84 @@ impl SeriesBuffer {
             || !self.late_within(start, end).is_empty()
     }
 
-    /// Adds samples in any order. Returns the number of new timestamps, and adds the growth to `heap_bytes`.
+    /// Adds the first samples for as long as each is the newest, and returns their number. Adds the growth to `heap_bytes`.
     #[inline]
-    pub(crate) fn append(
+    pub(crate) fn append_newer(
         &mut self,
         ordinal: u32,
         timestamps: &[i64],
         values: &[f64],
-        conflicts: &mut Conflicts,
         heap_bytes: &mut usize,
     ) -> usize {
-        if timestamps.len() >= RUN_SAMPLES_MIN && self.has_room_for(timestamps) {
-            let before = self.heap_bytes();
-            self.insert_run(timestamps, values);
-            *heap_bytes = *heap_bytes + self.heap_bytes() - before;
-            return timestamps.len();
-        }
-
         // The usual append does not wait for the memory of the blocks.
         let before = self.open.bytes();
         let delay = if self.overflow.is_none() { ordinal.to_le_bytes()[0] } else { 0 };
         let block_samples = BLOCK_SAMPLES + u16::from(delay) % FIRST_BLOCK_SIZES;
-        let samples = timestamps.iter().copied().zip(values.iter().copied());
-        let appended = samples
-            .clone()
+        let mut appended = (timestamps.iter().zip(values))
             .take_while(|(time, value)| {
-                !self.open.fills_block(block_samples) && self.open.append(*time, *value)
+                !self.open.fills_block(block_samples) && self.open.append(**time, **value)
             })
             .count();
         *heap_bytes += self.open.bytes() - before;
-        if appended == timestamps.len() {
-            return appended;
+
+        let is_newest = |buffer: &Self, at: usize| timestamps.get(at).copied() > buffer.last_timestamp();
+        if appended < timestamps.len() && is_newest(self, appended) {
+            self.counting_bytes(heap_bytes, |buffer| {
+                while is_newest(buffer, appended) {
+                    buffer.push(timestamps[appended], values[appended]);
+                    appended += 1;
+                }
+            });
+        }
+        appended
+    }
+
+    /// Adds a run that overlaps no samples.
+    pub(crate) fn insert_run(&mut self, Run { blocks: new, last: (timestamp, value) }: Run) {
+        let is_newest = self.last_timestamp() < Some(timestamp);
+        let blocks = &mut self.overflow.get_or_insert_default().blocks;
+        if is_newest {
+            blocks.extend((self.open.len() > 0).then(|| HeadBlock::of(&self.open)));
+            blocks.extend(new);
+            self.replace_open(&[timestamp], &[value]);
+        } else {
+            let at = blocks.partition_point(|block| block.last_ms < timestamp);
+            blocks.splice(at..at, new.into_iter().chain(HeadBlock::all_of(&[timestamp], &[value])));
+        }
+    }
+
+    /// Adds samples, whose timestamps must not descend, to a series that has some. Returns the number of new timestamps.
+    pub(crate) fn insert_sorted(
+        &mut self,
+        samples: impl ExactSizeIterator<Item = (i64, f64)>,
+        conflicts: &mut Conflicts,
+    ) -> usize {
+        if samples.len() < MERGED_MIN {
+            return samples.filter(|(timestamp, value)| self.insert(*timestamp, *value, conflicts)).count();
         }
 
+        let mut samples = Vec::from_iter(samples);
+        samples.dedup_by(|(timestamp, value), (earlier, kept)| {
+            if timestamp == earlier {
+                conflicts.compare(*timestamp, *kept, *value);
+                *kept = resolve(*kept, *value);
+            }
+            timestamp == earlier
+        });
+        self.merge_late();
+        self.merge(&samples, conflicts)
+    }
+
+    /// Makes a change, and adds its growth to `heap_bytes`. This takes time for each block.
+    pub(crate) fn counting_bytes<T>(
+        &mut self,
+        heap_bytes: &mut usize,
+        change: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         let before = self.heap_bytes();
-        let new =
-            samples.skip(appended).filter(|(time, value)| self.insert(*time, *value, conflicts)).count();
+        let result = change(self);
         *heap_bytes = *heap_bytes + self.heap_bytes() - before;
-        appended + new
+        result
     }
 
     /// Appends the samples from `start` to `end`, both inclusive, to the columns: times ascending.
@@ -224,27 +268,6 @@ impl SeriesBuffer {
         &late[from..to]
     }
 
-    /// Whether these timestamps ascend, and overlap no others.
-    fn has_room_for(&self, timestamps: &[i64]) -> bool {
-        timestamps.is_sorted_by(|a, b| a < b)
-            && !self.touches(timestamps[0], timestamps[timestamps.len() - 1])
-    }
-
-    /// Adds samples for which the series [has room](Self::has_room_for).
-    fn insert_run(&mut self, timestamps: &[i64], values: &[f64]) {
-        let last = timestamps.len() - 1;
-        let is_newest = self.last_timestamp() < Some(timestamps[last]);
-        let blocks = &mut self.overflow.get_or_insert_default().blocks;
-        if !is_newest {
-            let at = blocks.partition_point(|block| block.last_ms < timestamps[0]);
-            return drop(blocks.splice(at..at, HeadBlock::all_of(timestamps, values)));
-        }
-
-        blocks.extend((self.open.len() > 0).then(|| HeadBlock::of(&self.open)));
-        blocks.extend(HeadBlock::all_of(&timestamps[..last], &values[..last]));
-        self.replace_open(&timestamps[last..], &values[last..]);
-    }
-
     /// Adds a sample that is newer than all others.
     fn push(&mut self, timestamp: i64, value: f64) {
         if self.open.fills_block(BLOCK_SAMPLES) || !self.open.append(timestamp, value) {
@@ -307,36 +330,43 @@ impl SeriesBuffer {
         Some(())
     }
 
-    /// Merges each out-of-order sample into the block or chunk that covers its timestamp, or the next one.
     fn merge_late(&mut self) {
-        let more = self.overflow.get_or_insert_default();
-        let all = std::mem::take(&mut more.late);
-        let mut late = all.as_slice();
-        let mut take_until = |last_ms: i64| -> (Vec<i64>, Vec<f64>) {
-            let joining = late.split_off(..late.partition_point(|(time, _)| *time <= last_ms));
+        if let Some(more) = self.overflow.as_mut().filter(|more| !more.late.is_empty()) {
+            let late = std::mem::take(&mut more.late);
+            self.merge(&late, &mut Conflicts::default());
+        }
+    }
+
+    /// Merges each of some ascending samples into the block or chunk that covers its timestamp, or the next one. Returns the
+    /// number of new timestamps.
+    fn merge(&mut self, mut samples: &[(i64, f64)], conflicts: &mut Conflicts) -> usize {
+        let before = self.len();
+        let mut take_until = |last_ms: i64| -> Columns {
+            let joining = samples.split_off(..samples.partition_point(|(time, _)| *time <= last_ms));
             joining.unwrap_or_default().iter().copied().unzip()
         };
 
+        let more = self.overflow.get_or_insert_default();
         for block in std::mem::take(&mut more.blocks) {
             let (timestamps, values) = take_until(block.last_ms);
             // Many old samples become blocks of their own, so that later samples need not be encoded again.
-            let is_separate = timestamps.len() >= LATE_MAX / 2 && timestamps.last() < Some(&block.first_ms);
-            if timestamps.is_empty() || is_separate {
+            if timestamps.len() >= LATE_MAX / 2 && timestamps.last() < Some(&block.first_ms) {
                 more.blocks.extend(HeadBlock::all_of(&timestamps, &values));
                 more.blocks.push(block);
+            } else if let Some((timestamps, values)) =
+                merged(block.encoded(), &timestamps, &values, conflicts)
+            {
+                more.blocks.extend(HeadBlock::all_of(&timestamps, &values));
             } else {
-                let own = decode(block.encoded());
-                let merged = merge_columns((&own.0, &own.1), (&timestamps, &values));
-                more.blocks.extend(HeadBlock::all_of(&merged.0, &merged.1));
+                more.blocks.push(block);
             }
         }
 
         let (timestamps, values) = take_until(i64::MAX);
-        if !timestamps.is_empty() {
-            let own = decode(self.open.encoded());
-            let merged = merge_columns((&own.0, &own.1), (&timestamps, &values));
-            self.replace_open(&merged.0, &merged.1);
+        if let Some((timestamps, values)) = merged(self.open.encoded(), &timestamps, &values, conflicts) {
+            self.replace_open(&timestamps, &values);
         }
+        self.len() - before
     }
 
     /// Replaces the samples of the open chunk with ascending ones that follow the blocks.
@@ -346,7 +376,28 @@ impl SeriesBuffer {
     }
 }
 
-fn decode(chunk: EncodedChunk<'_>) -> (Vec<i64>, Vec<f64>) {
+/// The samples of a chunk together with others, unless these change nothing.
+fn merged(
+    chunk: EncodedChunk<'_>,
+    timestamps: &[i64],
+    values: &[f64],
+    conflicts: &mut Conflicts,
+) -> Option<Columns> {
+    if timestamps.is_empty() {
+        return None;
+    }
+
+    let (own_times, own_values) = decode(chunk);
+    let mut is_changed = false;
+    for (timestamp, value) in timestamps.iter().zip(values) {
+        let own = own_times.binary_search(timestamp).ok().map(|at| own_values[at]);
+        own.inspect(|own| conflicts.compare(*timestamp, *own, *value));
+        is_changed |= own.is_none_or(|own| resolve(own, *value).to_bits() != own.to_bits());
+    }
+    is_changed.then(|| merge_columns((&own_times, &own_values), (timestamps, values)))
+}
+
+fn decode(chunk: EncodedChunk<'_>) -> Columns {
     let mut columns = (Vec::new(), Vec::new());
     chunk.decode_range(i64::MIN, i64::MAX, &mut columns.0, &mut columns.1);
     columns
@@ -370,11 +421,12 @@ mod tests {
     /// Ascending, descending or mixed, near each other or far apart.
     fn batch() -> impl Strategy<Value = Vec<(i64, f64)>> {
         let step = prop_oneof![1_i64..3, 15_000_i64..15_002, Just(1 << 33)];
-        let times = (0_i64..900, step, 0_usize..400, 0..4).prop_map(|(from, step, count, order)| {
+        let times = (0_i64..900, step, 0_usize..400, 0..5).prop_map(|(from, step, count, order)| {
             let mut times: Vec<i64> = (from..).step_by(1).take(count).map(|i| i * step).collect();
             match order {
                 0 => times.reverse(),
                 1 => times.sort_by_key(|t| (t * 7919) % 1009),
+                2 => times.extend_from_within(..count / 2),
                 _ => {}
             }
             times
@@ -399,9 +451,16 @@ mod tests {
 
     fn append(buffer: &mut SeriesBuffer, times: &[i64], values: &[f64]) -> usize {
         let mut heap_bytes = buffer.heap_bytes();
-        let new = buffer.append(0, times, values, &mut Conflicts::default(), &mut heap_bytes);
+        if let Some(run) = Run::of(times, values).filter(|run| !buffer.touches(times[0], run.last.0)) {
+            buffer.insert_run(run);
+            return times.len();
+        }
+
+        let newer = buffer.append_newer(0, times, values, &mut heap_bytes);
         assert_eq!(heap_bytes, buffer.heap_bytes());
-        new
+        let mut rest = Vec::from_iter(times.iter().copied().zip(values.iter().copied()).skip(newer));
+        rest.sort_by_key(|(time, _)| *time);
+        newer + buffer.insert_sorted(rest.into_iter(), &mut Conflicts::default())
     }
 
     type Model = BTreeMap<i64, f64>;
@@ -481,7 +540,7 @@ mod tests {
             let time = i64::from(scrape) * 15_000;
             let value = f64::from(scrape * scrape);
             for (ordinal, buffer) in (0..).zip(&mut buffers) {
-                buffer.append(ordinal, &[time], &[value], &mut Conflicts::default(), &mut (1 << 20));
+                buffer.append_newer(ordinal, &[time], &[value], &mut (1 << 20));
             }
             let before = std::mem::replace(&mut sealed, buffers.iter().map(|one| one.blocks().len()).sum());
             assert!(sealed - before <= 10, "scrape {scrape} seals {} blocks", sealed - before);

@@ -7,9 +7,9 @@ use saturn_model::ShardId;
 use super::{CHECKSUMS, META, ResidentSeries, Rocks};
 use crate::error::{FORMAT_VERSION_ERROR, StorageError};
 use crate::segments::keys::{
-    FORMAT_VERSION, FORMAT_VERSION_MIN, META_DELETED, META_NEXT_SEGMENT, META_ORDINALS, META_REPLAY_FROM,
-    META_RESIDENT, META_SEGMENT, META_TIER_SEGMENT, META_TOMBSTONE, META_VERSION, META_WRITES, Segment,
-    TierSegment, Tombstone,
+    FORMAT_VERSION, FORMAT_VERSION_MIN, FORMAT_VERSION_ROLLBACK, META_DELETED, META_NEXT_SEGMENT,
+    META_ORDINALS, META_REPLAY_FROM, META_RESIDENT, META_SEGMENT, META_TIER_SEGMENT, META_TOMBSTONE,
+    META_VERSION, META_WRITES, Segment, TierSegment, Tombstone,
 };
 
 /// The content of the `meta` column family at startup.
@@ -35,9 +35,9 @@ pub(crate) struct Meta {
 }
 
 impl Meta {
-    /// Whether an older version wrote the data; see [`Rocks::upgrade`].
+    /// Whether a release before the last one wrote the data.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.version.is_some_and(|version| version < FORMAT_VERSION)
+        self.version.is_some_and(|version| version < FORMAT_VERSION_ROLLBACK)
     }
 }
 

@@ -4,7 +4,7 @@ use rocksdb::WriteBatch;
 
 use super::{CHECKSUMS, META, Meta, Rocks};
 use crate::error::StorageError;
-use crate::segments::keys::{FORMAT_VERSION, META_VERSION};
+use crate::segments::keys::META_VERSION;
 
 impl Rocks {
     /// Removes the checksums that belong to no segment.
@@ -14,10 +14,10 @@ impl Rocks {
         if batch.is_empty() { Ok(()) } else { self.write_durably(batch) }
     }
 
-    /// Records the current format version, so that older versions do not read what this one writes.
-    pub(crate) fn upgrade(&self) -> Result<(), StorageError> {
+    /// Records a format version, so that older versions do not read what this one writes.
+    pub(crate) fn set_version(&self, version: u32) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_VERSION, FORMAT_VERSION.to_le_bytes());
+        batch.put_cf(self.family(META), META_VERSION, version.to_le_bytes());
         self.write_durably(batch)
     }
 }

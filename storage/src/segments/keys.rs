@@ -52,7 +52,9 @@ use saturn_model::{Fingerprint, Labels, ShardId, TenantId, Tier};
 use crate::wire::Reader;
 
 /// Version of everything in the data directory.
-pub(crate) const FORMAT_VERSION: u32 = 6;
+pub(crate) const FORMAT_VERSION: u32 = 7;
+/// The version of the last release. A directory keeps it for as long as its node may be rolled back.
+pub(crate) const FORMAT_VERSION_ROLLBACK: u32 = 6;
 /// The oldest readable version. Its rows have the same meaning.
 pub(crate) const FORMAT_VERSION_MIN: u32 = 3;
 /// The finest resolution of checksums, in milliseconds.

@@ -22,15 +22,16 @@
 //! | per series | zigzag varint, varint | ordinal as difference to the one before (the first to 0); samples |
 //! | times | zigzag varints | of all samples, series after series, as difference to the one before (the first to 0) |
 //! | values | 8 each | bits, little-endian |
-//! | histogram series | varint | how many have native histograms here; this and what follows is left out if none has |
+//! | histogram series | varint | how many have native histograms here; this and what follows is left out if all of it is empty |
 //! | per series | zigzag varint, varint | as above |
 //! | times | zigzag varints | as above |
 //! | histograms | | their bytes (`Histogram::append_bytes`), one after the other |
-//! | exemplar series | varint | how many have exemplars here; this and what follows is left out without exemplars and metadata |
+//! | exemplar series | varint | how many have exemplars here; this and what follows is left out if all of it is empty |
 //! | per series | 16, varint + n, varint | fingerprint; length and encoded labels; number of exemplars |
 //! | per exemplar | 8, 8, varint + n | time; value; length and encoded labels |
 //! | metadata | varint | how many |
 //! | per metadata | varint + n, 1, varint + n, varint + n | metric; type; help; unit |
+//! | per run, up to the end | varint, n | since storage format 7: ordinal; the samples of a series that the fields above omit (`codec/run.rs`) |
 //!
 //! Exemplars come with their series' labels, as the series may have left memory when they are replayed.
 //!
@@ -42,6 +43,7 @@
 //! | size | 4 | of what follows, unpacked, at most 2^28 |
 //! | appends | rest | an LZ4 block: for each append the length of its payload as varint, and its payload |
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -51,6 +53,7 @@ use saturn_model::{
 };
 
 use crate::auxiliary::{put_exemplar, put_metadata, put_string, take_exemplar, take_metadata};
+use crate::codec::Run;
 use crate::wire::Reader;
 
 const KIND_MARK: u8 = 1;
@@ -79,6 +82,8 @@ pub(crate) struct AppendPlan<'a> {
     pub(crate) series: Vec<(u32, Range<usize>)>,
     pub(crate) timestamps: &'a [i64],
     pub(crate) values: &'a [f64],
+    /// The samples of some of `series` in encoded form, by their ascending positions in that list.
+    pub(crate) runs: Vec<(usize, Run)>,
     /// Ordinal of each series that has native histograms, and where they are in their columns.
     pub(crate) histograms: Vec<(u32, Range<usize>)>,
     pub(crate) histogram_columns: &'a BatchHistograms,
@@ -103,8 +108,26 @@ pub(crate) struct AppendRecord {
     pub(crate) histogram_series: Vec<(u32, usize)>,
     pub(crate) histogram_timestamps: Vec<i64>,
     pub(crate) histograms: Vec<Arc<Histogram>>,
-    /// `None` if the record has neither exemplars nor metadata.
+    /// `None` if the record has no exemplars, metadata or runs.
     pub(crate) auxiliary: Option<Box<LoggedAuxiliary>>,
+    /// The encoded runs. Their samples can take hundreds of times as much memory, so a replay expands one record at a time.
+    runs: Vec<u8>,
+}
+
+impl AppendRecord {
+    /// Moves the samples of its runs to its columns. The error says that they are corrupt.
+    pub(crate) fn expand_runs(&mut self) -> Result<(), String> {
+        let runs = std::mem::take(&mut self.runs);
+        let mut reader = Reader::new(&runs);
+        while !reader.is_empty() {
+            let before = self.timestamps.len();
+            let ordinal = reader.number();
+            let read = ordinal.zip(Run::read(&mut reader, &mut self.timestamps, &mut self.values));
+            let (ordinal, ()) = read.ok_or("a run of samples is damaged")?;
+            self.series.push((ordinal, self.timestamps.len() - before));
+        }
+        Ok(())
+    }
 }
 
 /// The exemplars and metadata of a WAL record.
@@ -195,7 +218,8 @@ impl AppendPlan<'_> {
 
     /// The framed record. `None` if it is larger than a record may be.
     pub(crate) fn encode(&self) -> Option<Vec<u8>> {
-        let samples: usize = self.series.iter().map(|(_, range)| range.len()).sum();
+        let series = self.series_without_runs();
+        let samples: usize = series.iter().map(|(_, range)| range.len()).sum();
         let labels: usize = self.new_series.iter().map(|(_, labels)| labels.as_encoded().len() + 24).sum();
         let mut frame = start_frame(96 + samples * 10 + labels + self.series.len() * 4);
         frame.push(KIND_APPEND);
@@ -207,13 +231,13 @@ impl AppendPlan<'_> {
             frame.extend_from_slice(&fingerprint.to_bytes());
             put_string(&mut frame, labels.as_encoded());
         }
-        put_series(&mut frame, &self.series, self.timestamps);
-        for (_, range) in &self.series {
+        put_series(&mut frame, &series, self.timestamps);
+        for (_, range) in series.iter() {
             for value in &self.values[range.clone()] {
                 frame.extend_from_slice(&value.to_bits().to_le_bytes());
             }
         }
-        let has_auxiliary = !self.exemplars.is_empty() || !self.metadata.is_empty();
+        let has_auxiliary = !self.exemplars.is_empty() || !self.metadata.is_empty() || !self.runs.is_empty();
         if !self.histograms.is_empty() || has_auxiliary {
             put_series(&mut frame, &self.histograms, &self.histogram_columns.timestamps);
             for (_, range) in &self.histograms {
@@ -224,7 +248,24 @@ impl AppendPlan<'_> {
         if has_auxiliary {
             self.put_auxiliary(&mut frame);
         }
+        self.put_runs(&mut frame);
         finish_frame(frame)
+    }
+
+    fn series_without_runs(&self) -> Cow<'_, [(u32, Range<usize>)]> {
+        if self.runs.is_empty() {
+            return Cow::Borrowed(&self.series);
+        }
+        let lacks_run = |position: &usize| self.runs.binary_search_by_key(position, |(at, _)| *at).is_err();
+        (0..self.series.len()).filter(lacks_run).map(|position| self.series[position].clone()).collect()
+    }
+
+    fn put_runs(&self, frame: &mut Vec<u8>) {
+        for (position, run) in &self.runs {
+            let (ordinal, range) = &self.series[*position];
+            put_varint(frame, u64::from(*ordinal));
+            run.write(&self.timestamps[range.clone()], frame);
+        }
     }
 
     fn put_auxiliary(&self, frame: &mut Vec<u8>) {
@@ -354,6 +395,7 @@ fn decode_append(reader: &mut Reader<'_>) -> Option<AppendRecord> {
         *reader = Reader::new(rest);
     }
     let auxiliary = if reader.is_empty() { None } else { Some(Box::new(read_auxiliary(reader)?)) };
+    let runs = reader.take(reader.rest().len())?.to_vec();
     Some(AppendRecord {
         shard,
         tenant,
@@ -366,6 +408,7 @@ fn decode_append(reader: &mut Reader<'_>) -> Option<AppendRecord> {
         histogram_timestamps,
         histograms,
         auxiliary,
+        runs,
     })
 }
 
@@ -457,7 +500,7 @@ mod tests {
                     at += samples.len();
                     (*ordinal, at - samples.len()..at)
                 }).collect(),
-                timestamps: &timestamps, values: &values,
+                timestamps: &timestamps, values: &values, runs: Vec::new(),
                 histograms: with_histograms.iter().zip(0..).map(|((ordinal, ..), at)| (*ordinal, at..at + 1)).collect(),
                 histogram_columns: &columns,
                 exemplars: exemplars.iter().map(|(series, e)| (*series, Labels::empty(), e)).collect(),
@@ -511,6 +554,7 @@ mod tests {
             series: vec![(0, 0..1), (1, 1..3)],
             timestamps: &[1000, 1000, 2000],
             values: &[1.0, -0.0, f64::NAN],
+            runs: Vec::new(),
             histograms: Vec::new(),
             histogram_columns: &BatchHistograms::default(),
             exemplars: Vec::new(),
@@ -567,6 +611,7 @@ mod tests {
                 series: (0..200).map(|at| (first + u32::try_from(at).expect("small"), at..at + 1)).collect(),
                 timestamps: &timestamps,
                 values,
+                runs: Vec::new(),
                 histograms: Vec::new(),
                 histogram_columns: &BatchHistograms::default(),
                 exemplars: Vec::new(),
@@ -619,6 +664,37 @@ mod tests {
         let Record::Packed(appends) = record else { panic!("not packed") };
         assert_eq!((appends.len(), appends[0].1), (1, 28));
         assert_eq!((&appends[0].0.timestamps[..], &appends[0].0.values[..]), (&[1000][..], &[1.0][..]));
+    }
+
+    #[test]
+    fn a_run_is_pinned_and_follows_the_other_series() {
+        let tenant = TenantId::new("d").expect("valid");
+        let timestamps = Vec::from_iter((0..=120).map(|step| 1000 * step));
+        let values = [7.0; 121];
+        let plan = AppendPlan {
+            shard: ShardId(0),
+            tenant: &tenant,
+            first_new: 9,
+            new_series: Vec::new(),
+            series: vec![(5, 1..121), (3, 0..1)],
+            timestamps: &timestamps,
+            values: &values,
+            runs: vec![(0, Run::of(&timestamps[1..], &values[1..]).expect("a run"))],
+            histograms: Vec::new(),
+            histogram_columns: &BatchHistograms::default(),
+            exemplars: Vec::new(),
+            metadata: Vec::new(),
+        };
+
+        let frame = plan.encode().expect("small");
+        let seven = 7.0_f64.to_le_bytes();
+        let others = [2, 0, 0, 1, b'd', 9, 0, 1, 6, 1, 0];
+        let run = [0, 0, 0, 5, 1, 6, 0x40, 119, 208, 15, 232, 7, 4, 0x41, 119, 0, 14, 128, 211, 14];
+        assert_eq!(frame[FRAME_BYTES..], [&others[..], &seven, &run, &seven].concat());
+        let Some((Record::Append(mut record), _)) = decode(&frame) else { panic!("not an append") };
+        record.expand_runs().expect("intact");
+        assert_eq!(record.series, [(3, 1), (5, 120)]);
+        assert_eq!((record.timestamps, record.values), (timestamps.clone(), values.to_vec()));
     }
 
     #[test]

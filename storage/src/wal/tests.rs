@@ -74,6 +74,7 @@ fn record(number: u32) -> Vec<u8> {
         series: vec![(number, 0..1)],
         timestamps: &[1000],
         values: &[f64::from(number)],
+        runs: Vec::new(),
         histograms: Vec::new(),
         histogram_columns: &saturn_model::BatchHistograms::default(),
         exemplars: Vec::new(),

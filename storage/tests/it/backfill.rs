@@ -98,3 +98,31 @@ fn imported_backfill_leaves_the_head_and_wal_unchanged() {
         assert_eq!(digest(&engine), digest(&source));
     }
 }
+
+#[test]
+fn runs_enter_the_wal_only_in_the_latest_format_and_are_replayed() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let options = EngineOptions { reserve_bytes: 0, ..EngineOptions::without_maintenance(dir.path()) };
+    let open = || Engine::open(options.clone(), &mut Registry::default()).expect("opened");
+    let samples = |engine: &Engine| {
+        let all = engine.select(SHARD, &within(&tenant("demo"), 0, NOW), 100).expect("selected");
+        Vec::from_iter(all.into_iter().map(|series| (series.timestamps, series.values)))
+    };
+
+    let engine = open();
+    send(&engine, old(2));
+    let plain_bytes = engine.stats().wal_bytes;
+    assert!(!engine.has_latest_format());
+    engine.use_latest_format().expect("written");
+    for day in [3, 1, 2] {
+        send(&engine, old(day));
+    }
+    assert!(engine.stats().wal_bytes < 2 * plain_bytes, "three more days take less than the first");
+    let written = samples(&engine);
+    drop(engine);
+
+    let engine = open();
+    assert!(engine.has_latest_format());
+    assert_eq!(count(&engine, 0, NOW), 3 * 3600);
+    assert_eq!(samples(&engine), written);
+}

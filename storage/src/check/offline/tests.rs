@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 use saturn_model::{Fingerprint, MatchOp, Sample, ShardBatch, TimestampMs};
 
 use super::*;
-use crate::segments::keys::{FORMAT_VERSION, WINDOW_MS};
+use crate::segments::keys::{FORMAT_VERSION_ROLLBACK, WINDOW_MS};
 use crate::{Engine, EngineOptions};
 
 fn tenant() -> TenantId {
@@ -151,7 +151,7 @@ fn directory_of_an_earlier_version_is_read_or_names_what_is_missing() {
     build(dir.path());
     let options = EngineOptions { reserve_bytes: 0, ..EngineOptions::new(dir.path().join("storage")) };
     let engine = Engine::open(options.clone(), &mut Registry::default()).expect("opened");
-    engine.store().rocks.pretend_version(3);
+    engine.store().rocks.set_version(3).expect("written");
     engine.close().expect("closed");
     drop(engine);
     let offline = OfflineInspector::open(dir.path(), &Default::default()).expect("opened");
@@ -179,6 +179,6 @@ fn directory_of_an_earlier_version_is_read_or_names_what_is_missing() {
             .stats()
             .expect("counted")
             .format_version,
-        FORMAT_VERSION
+        FORMAT_VERSION_ROLLBACK
     );
 }

@@ -71,6 +71,11 @@ impl HeadBlock {
         EncodedChunk { buffer: &self.buffer, count: self.count, packed_bytes: self.value_bytes }
     }
 
+    /// The chunk of its values.
+    pub(crate) fn values(&self) -> &[u8] {
+        &self.buffer[..self.value_bytes.into()]
+    }
+
     /// Appends the form in checkpoints.
     pub(crate) fn save(&self, out: &mut Vec<u8>) {
         put_zigzag(out, self.first_ms);

@@ -147,6 +147,7 @@ fn inconsistent_record_is_corruption() {
         series: vec![(7, 0..1)],
         timestamps: &[1],
         values: &[1.0],
+        runs: Vec::new(),
         histograms: Vec::new(),
         histogram_columns: &BatchHistograms::default(),
         exemplars: Vec::new(),

@@ -1,11 +1,14 @@
 //! Appends batches to their shards in one pass. Each step runs for all batches before the next one begins, so the cache
 //! misses of small batches overlap, and their records enter the WAL together.
 
+use std::ops::Range;
+
 use parking_lot::MutexGuard;
 use saturn_model::ShardBatch;
 
 use super::{Head, Shard, ShardAppendResult};
 use crate::auxiliary::AuxiliaryLimits;
+use crate::codec::Run;
 use crate::error::StorageError;
 use crate::head::downsampling_watermark::DownsamplingWatermark;
 use crate::head::lateness::Lateness;
@@ -27,6 +30,8 @@ pub(crate) struct AppendRules {
     /// Each batch may use all of it, so only one may have labels.
     pub(crate) room: SeriesRoom,
     pub(crate) lateness: Option<Lateness>,
+    /// Whether the format of the data directory allows runs in the WAL.
+    pub(crate) logs_runs: bool,
 }
 
 struct PlannedBatch<'a> {
@@ -92,6 +97,12 @@ impl<'a> LockedBatch<'a> {
         let (mut plan, unstored, sums) = self.head.plan(self.batch, &index, &mut quota)?;
         drop(index);
 
+        if rules.logs_runs && plan.timestamps.len() > plan.series.len() {
+            let run = |(position, (_, range)): (usize, &(u32, Range<usize>))| {
+                Some((position, Run::of(&plan.timestamps[range.clone()], &plan.values[range.clone()])?))
+            };
+            plan.runs = plan.series.iter().enumerate().filter_map(run).collect();
+        }
         if self.batch.has_auxiliary_data() {
             self.plan_auxiliary(rules.limits, &mut plan);
         }
@@ -122,7 +133,7 @@ impl<'a> LockedBatch<'a> {
 
     fn insert(self, planned: PlannedBatch<'a>, rules: AppendRules) -> ShardAppendResult {
         let Self { shard, mut head, batch } = self;
-        let PlannedBatch { plan, unstored: UnstoredSeries { unknown, rejected }, sums } = planned;
+        let PlannedBatch { mut plan, unstored: UnstoredSeries { unknown, rejected }, sums } = planned;
         // Exemplars or metadata that are already in memory may not be durable in the WAL yet.
         let logged = !plan.is_empty() || batch.has_auxiliary_data();
         let mut appended = ShardAppendResult { unknown, rejected, logged, ..ShardAppendResult::default() };
@@ -138,7 +149,7 @@ impl<'a> LockedBatch<'a> {
         if !plan.new_series.is_empty() {
             appended.new_series = shard.add_series(&mut head, &batch.tenant, plan.new_series.iter().copied());
         }
-        head.insert_samples(&plan, rules.lateness, &mut appended);
+        head.insert_samples(&mut plan, rules.lateness, &mut appended);
         head.find_contested(batch, &plan, &mut appended);
         head.samples.sums.extend(sums.iter());
         head.recent_writes.add(&sums);

@@ -1,69 +1,78 @@
 //! Inserts the samples of an append into the head.
 
+use roaring::RoaringBitmap;
 use saturn_model::ShardBatch;
 
 use super::{Head, ShardAppendResult, to_i64};
-use crate::conflicts::{Conflicts, time_range};
-use crate::head::lateness::{LateRun, Lateness};
+use crate::codec::Run;
+use crate::conflicts::time_range;
+use crate::head::histograms::by_series;
+use crate::head::lateness::Lateness;
+use crate::head::samples::UnorderedSamples;
 use crate::head::series_buffer::SeriesBuffer;
 use crate::wal::AppendPlan;
-
-impl ShardAppendResult {
-    /// Counts the samples of one series, of which `new` had new timestamps.
-    fn add_series(
-        &mut self,
-        ordinal: u32,
-        all: usize,
-        new: usize,
-        conflicts: Conflicts,
-        late: Option<LateRun>,
-    ) {
-        self.new_samples += new;
-        self.duplicates += all - new;
-        if conflicts.count > 0 {
-            self.conflicts.push((ordinal, conflicts));
-        }
-        if let Some(late) = late.filter(|_| new > 0 || conflicts.count > 0) {
-            self.late.push((ordinal, late));
-        }
-    }
-}
 
 impl Head {
     pub(super) fn insert_samples(
         &mut self,
-        plan: &AppendPlan<'_>,
+        plan: &mut AppendPlan<'_>,
         lateness: Option<Lateness>,
         appended: &mut ShardAppendResult,
     ) {
-        for (ordinal, range) in &plan.series {
-            let timestamps = &plan.timestamps[range.clone()];
-            let late =
-                lateness.and_then(|lateness| lateness.of(timestamps, self.newest_float_ms(*ordinal, plan)));
-
-            let mut conflicts = Conflicts::default();
-            let new = self.samples.append_checked(
-                *ordinal,
-                timestamps,
-                &plan.values[range.clone()],
-                &mut conflicts,
-            );
-            appended.add_series(*ordinal, range.len(), new, conflicts, late);
-        }
+        let runs = std::mem::take(&mut plan.runs);
+        self.insert_floats(plan, runs, lateness, appended);
 
         let weight = to_i64(self.histograms.weight());
         appended.grown = to_i64(appended.new_samples);
-        for (ordinal, range) in &plan.histograms {
-            let timestamps = &plan.histogram_columns.timestamps[range.clone()];
-            let values = &plan.histogram_columns.values[range.clone()];
+        let columns = plan.histogram_columns;
+        for (ordinal, timestamps, values) in by_series(&plan.histograms, &columns.timestamps, &columns.values)
+        {
             let late = lateness
-                .and_then(|lateness| lateness.of(timestamps, self.newest_histogram_ms(*ordinal, plan)));
+                .and_then(|lateness| lateness.of(&timestamps, self.newest_histogram_ms(ordinal, plan)));
+            let conflicts = self.histograms.conflicts(ordinal, &timestamps, &values);
+            let new = self.histograms.append(ordinal, &timestamps, &values);
 
-            let conflicts = self.histograms.conflicts(*ordinal, timestamps, values);
-            let new = self.histograms.append(*ordinal, timestamps, values);
-            appended.add_series(*ordinal, range.len(), new, conflicts, late);
+            appended.new_samples += new;
+            appended.duplicates += timestamps.len() - new;
+            appended.late.extend(late.filter(|_| new > 0 || conflicts.count > 0).map(|late| (ordinal, late)));
+            appended.conflicts.extend((conflicts.count > 0).then_some((ordinal, conflicts)));
         }
         appended.grown += to_i64(self.histograms.weight()) - weight;
+    }
+
+    fn insert_floats(
+        &mut self,
+        plan: &AppendPlan<'_>,
+        runs: Vec<(usize, Run)>,
+        lateness: Option<Lateness>,
+        appended: &mut ShardAppendResult,
+    ) {
+        let mut runs = runs.into_iter().peekable();
+        let mut unordered = UnorderedSamples::default();
+        // These count only if they turn out to change their series.
+        let mut late_if_changed = Vec::new();
+        for (position, (ordinal, range)) in plan.series.iter().enumerate() {
+            let (timestamps, values) = (&plan.timestamps[range.clone()], &plan.values[range.clone()]);
+            let late =
+                lateness.and_then(|lateness| lateness.of(timestamps, self.newest_float_ms(*ordinal, plan)));
+            let run = runs.next_if(|(at, _)| *at == position).map(|(_, run)| run);
+            let new = self.samples.append_ordered(*ordinal, (timestamps, values), run, &mut unordered);
+
+            appended.new_samples += new;
+            appended.duplicates += range.len() - new;
+            if let Some(late) = late {
+                if new > 0 { &mut appended.late } else { &mut late_if_changed }.push((*ordinal, late));
+            }
+        }
+
+        let mut changed = RoaringBitmap::new();
+        let new = self.samples.insert_unordered(unordered, |ordinal, conflicts| {
+            changed.insert(ordinal);
+            appended.conflicts.extend((conflicts.count > 0).then_some((ordinal, conflicts)));
+        });
+        appended.new_samples += new;
+        appended.duplicates -= new;
+        appended.late.extend(late_if_changed.into_iter().filter(|(ordinal, _)| changed.contains(*ordinal)));
     }
 
     /// Finds the series of an inserted plan whose samples may share a timestamp with another value.

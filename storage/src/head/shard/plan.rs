@@ -41,6 +41,7 @@ impl Head {
             series: Vec::with_capacity(batch.series_count()),
             timestamps: &batch.timestamps,
             values: &batch.values,
+            runs: Vec::new(),
             histograms: Vec::with_capacity(batch.histograms.series.len()),
             histogram_columns: &batch.histograms,
             exemplars: Vec::new(),
@@ -119,6 +120,7 @@ impl Head {
                 plan.histograms.push((ordinal, histogram_range));
             }
         }
+        sums.combine();
         Ok((plan, unstored, sums))
     }
 

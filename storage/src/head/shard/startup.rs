@@ -8,7 +8,9 @@ use super::{Head, Shard, ShardAppendResult, to_i64};
 use crate::auxiliary::{AuxiliaryLimits, DropCounts};
 use crate::exchange::hash::SeriesHash;
 use crate::head::activity::IdleThreshold;
+use crate::head::histograms::by_series;
 use crate::head::recent_writes::BatchSums;
+use crate::head::samples::UnorderedSamples;
 use crate::head::series_quota::BACKFILL_AGE_MS;
 use crate::segments::keys::{Segment, SeriesRow, TierSegment, Tombstone};
 use crate::wal::AppendRecord;
@@ -18,9 +20,10 @@ impl Shard {
     /// inconsistency.
     pub(crate) fn replay(
         &self,
-        (number, record): (u64, AppendRecord),
+        (number, mut record): (u64, AppendRecord),
         limits: AuxiliaryLimits,
     ) -> Result<ShardAppendResult, String> {
+        record.expand_runs()?;
         let mut head = self.head.lock();
         self.replay_auxiliary(&record, limits);
         let next = head.next_ordinal;
@@ -47,6 +50,7 @@ impl Shard {
         let index = self.index.read();
         head.samples.prefetch(record.series.iter().map(|(ordinal, _)| *ordinal));
         let mut sums = BatchSums::default();
+        let mut unordered = UnorderedSamples::default();
         let mut next = 0;
         let mut hash_of = |head: &Head, ordinal: u32| {
             let known =
@@ -62,22 +66,26 @@ impl Shard {
             }
             let Some(series) = hash_of(&head, ordinal) else { continue };
             sums.extend(series.floats((timestamps, values)));
-            appended.new_samples += head.samples.append(ordinal, timestamps, values);
+            appended.new_samples +=
+                head.samples.append_ordered(ordinal, (timestamps, values), None, &mut unordered);
         }
+        appended.new_samples += head.samples.insert_unordered(unordered, |_, _| {});
         appended.grown = to_i64(appended.new_samples);
-        let columns = &record.histograms;
         let mut at = 0;
-        for (ordinal, count) in record.histogram_series {
-            let range = at..at + count;
+        let ranges = Vec::from_iter(record.histogram_series.iter().map(|(ordinal, count)| {
             at += count;
+            (*ordinal, at - count..at)
+        }));
+        for (ordinal, timestamps, values) in
+            by_series(&ranges, &record.histogram_timestamps, &record.histograms)
+        {
             if ordinal >= head.next_ordinal {
                 return Err(format!("unknown series {ordinal} of shard {}", self.id));
             }
             if let Some(series) = hash_of(&head, ordinal) {
-                let timestamps = &record.histogram_timestamps[range.clone()];
-                sums.extend(series.histograms((timestamps, &columns[range.clone()])));
+                sums.extend(series.histograms((&timestamps, &values)));
                 let weight = to_i64(head.histograms.weight());
-                appended.new_samples += head.histograms.append(ordinal, timestamps, &columns[range]);
+                appended.new_samples += head.histograms.append(ordinal, &timestamps, &values);
                 appended.grown += to_i64(head.histograms.weight()) - weight;
             }
         }

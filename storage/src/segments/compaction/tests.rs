@@ -619,14 +619,14 @@ fn data_of_the_previous_version_is_opened_and_upgraded() {
     let engine = open(dir.path(), None);
     append(&engine, &[(1, 1, 1.0)]);
     engine.flush().expect("flushed");
-    engine.store().rocks.pretend_version(3);
+    engine.store().rocks.set_version(3).expect("written");
     drop(engine);
     let engine = open(dir.path(), None);
     assert_eq!(times(&engine), [1]);
     assert!(!engine.store().rocks.load_meta().expect("read").is_outdated());
-    engine.store().rocks.pretend_version(2);
+    engine.store().rocks.set_version(2).expect("written");
     drop(engine);
     let options = EngineOptions::new(dir.path());
     let error = Engine::open(options, &mut Registry::default()).expect_err("too old").to_string();
-    assert!(error.contains("version 2: this version of Saturn reads versions 3 to 6"), "{error}");
+    assert!(error.contains("version 2: this version of Saturn reads versions 3 to 7"), "{error}");
 }
