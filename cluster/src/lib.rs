@@ -31,7 +31,7 @@ mod shards;
 
 pub use handle::{Cluster, ClusterError, Force};
 pub use joining::RestartRequired;
-pub use joining::salvage::{SalvageReport, salvage};
+pub use joining::salvage::{NeedsSalvage, SalvageReport, salvage};
 pub use joining::stage::{ClusterOptions, ClusterSockets, LocalNode, ServingHandles};
 pub use lifecycle::ClusterTasks;
 pub use membership::backpressure::ClientWriteGuard;

@@ -29,6 +29,7 @@ use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{self, GossipRequest, GossipView};
 use crate::membership::metadata_version::{OLDEST_VERSION, OUTDATED_CLUSTER, SUPPORTED_VERSION};
 use crate::membership::peer_health::PeerHealth;
+use crate::membership::progress::ProgressRecorder;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::starting_log::StartingLog;
 use crate::metadata::raft::{BootstrapPhase, ControlClient, RaftGroups, Voter};
@@ -154,6 +155,7 @@ impl Cluster {
         let leader_client = self.0.stage.borrow().leader_client().cloned();
         if let Some(leader_client) = leader_client {
             leader_client.groups.close().await;
+            self.0.progress_recorder(&leader_client).save().await;
         }
     }
 }
@@ -464,6 +466,7 @@ impl ClusterInner {
         let peer_health = || Arc::clone(&self.peer_health);
         vec![
             TaskGuard::spawn("repair", repairer.run()),
+            TaskGuard::spawn("progress", self.progress_recorder(leader_client).run()),
             TaskGuard::spawn("lost samples", recorder.run()),
             TaskGuard::spawn("missing ranges", filler.run()),
             TaskGuard::spawn("stalled voters", stalled_voters::watch(leader_client.clone(), peer_health())),
@@ -474,6 +477,15 @@ impl ClusterInner {
             ),
             TaskGuard::spawn("rebalancing", rebalance::run(leader_client.clone(), *started)),
         ]
+    }
+
+    fn progress_recorder(&self, leader_client: &LeaderClient) -> Arc<ProgressRecorder> {
+        let LocalNode { data, engine, .. } = &self.node;
+        Arc::new(ProgressRecorder {
+            data: data.clone(),
+            engine: engine.clone(),
+            leader_client: leader_client.clone(),
+        })
     }
 
     fn join_context(&self, seeds: watch::Receiver<Seeds>) -> JoinContext {
@@ -510,7 +522,7 @@ impl ClusterInner {
 
     /// Blocks.
     fn open_raft_log(&self, placement: &Placement) -> anyhow::Result<Arc<GroupLog>> {
-        let log = Arc::new(salvage::open_raft_log(&self.node.data, placement)?);
+        let log = Arc::new(salvage::open_raft_log(&self.node.data, &self.node.me.id, placement)?);
         let starting =
             StartingLog::read(&log, self.node.me.generation.into()).context("cannot read the Raft log")?;
         self.starting_log.get_or_init(|| starting);

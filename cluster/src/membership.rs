@@ -14,3 +14,4 @@ mod migrations;
 pub(crate) mod packet_loss;
 pub(crate) mod peer_health;
 pub(crate) mod placement_file;
+pub(crate) mod progress;

@@ -20,7 +20,7 @@ use saturn_cluster::{Coordinator, Engine};
 use saturn_formats::decoders::{DecodeNotes, WrongUnit};
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
-    Exemplar, Fingerprint, FingerprintCache, Histogram, InvalidHistogram, Limits, METRIC_NAME,
+    Exemplar, Fingerprint, FingerprintCache, Histogram, InvalidHistogram, Limits, METRIC_NAME, MemoryPool,
     MetricMetadata, RequestFingerprints, Sample, ShardBatch, ShardId, TenantFingerprints, TenantId,
     TimestampMs, WireError, append_label_pair, is_stale_nan,
 };
@@ -28,6 +28,7 @@ use saturn_replication::{LabelSource, RejectedNewSeries, ShardWrite, Tenant, Wri
 use saturn_ring::WriteShards;
 use serde::{Deserialize, Serialize};
 
+use crate::decoded_memory::DecodedMemory;
 use crate::dedup::DedupInterval;
 use crate::expiry::{AcceptedTimes, ExpiryCheck, describe_expired};
 use crate::rejections::Rejections;
@@ -186,6 +187,7 @@ pub(crate) struct BatchBuilder<'a> {
 pub(crate) struct Batches {
     pub(crate) shards: Vec<ShardWrite>,
     pub(crate) written: WriteSummary,
+    pub(crate) memory: DecodedMemory,
 }
 
 impl Batches {
@@ -251,6 +253,7 @@ pub(crate) struct ShardWrites {
     /// The index in `batches` of each shard.
     index_of_shard: Vec<Option<usize>>,
     batches: Vec<(ShardBatch, Vec<u32>)>,
+    memory: DecodedMemory,
 }
 
 impl ShardWrites {
@@ -262,6 +265,7 @@ impl ShardWrites {
             series_of_shard: request_bytes / SERIES_BYTES / tenant.write_shards.at(latest_ms).len() + 1,
             index_of_shard: Vec::new(),
             batches: Vec::new(),
+            memory: DecodedMemory::default(),
         }
     }
 
@@ -272,7 +276,7 @@ impl ShardWrites {
 
     pub(crate) fn finish(self, written: WriteSummary) -> Batches {
         let into_write = |(batch, series)| ShardWrite { batch: Arc::new(batch), series };
-        Batches { shards: self.batches.into_iter().map(into_write).collect(), written }
+        Batches { shards: self.batches.into_iter().map(into_write).collect(), written, memory: self.memory }
     }
 
     fn index_of(&mut self, shard: ShardId) -> usize {
@@ -376,6 +380,11 @@ impl<'a> BatchBuilder<'a> {
         self.times.expiry = Some(ExpiryCheck::new(engine, self.tenant));
     }
 
+    /// Charges histograms, exemplars and metadata to this pool. See [`DecodedMemory::check`].
+    pub(crate) fn charge_to(&mut self, pool: &MemoryPool) {
+        self.writes.memory.charge_to(pool);
+    }
+
     /// Lifts the limit on the age of samples.
     pub(crate) fn accept_old_samples(&mut self) {
         self.times.allowed = 0..=*self.times.allowed.end();
@@ -465,6 +474,7 @@ impl<'a> BatchBuilder<'a> {
                     Ok(_) if !is_valid(timestamp) => {
                         out_of_range.get_or_insert((timestamp, 0)).1 += 1;
                     }
+                    Ok(histogram) if !current.writes.memory.take(histogram.size_bytes()) => {}
                     Ok(histogram) => {
                         current.batch(timestamp).push_histogram(timestamp, Arc::new(histogram));
                         written.samples += 1;
@@ -476,6 +486,7 @@ impl<'a> BatchBuilder<'a> {
         }
         if contents.exemplars > 0 {
             series.walk_exemplars(|exemplar| match exemplar {
+                Some(exemplar) if !current.writes.memory.take(exemplar.size_bytes()) => {}
                 Some(exemplar) if is_valid(exemplar.timestamp) && !exemplar.is_too_long() => {
                     current.batch(exemplar.timestamp).push_exemplar(exemplar);
                     written.exemplars += 1;
@@ -518,6 +529,9 @@ impl<'a> BatchBuilder<'a> {
         let messages = [&metadata.metric, &metadata.help, &metadata.unit];
         if metadata.metric.is_empty() || messages.iter().any(|text| text.len() > text_max) {
             self.written.rejected_auxiliary += 1;
+            return;
+        }
+        if !self.writes.memory.take(metadata.size_bytes()) {
             return;
         }
         let fingerprint = ShardBatch::fingerprint_of_metric(self.tenant, &metadata.metric);

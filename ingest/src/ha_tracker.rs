@@ -21,6 +21,7 @@ use self::offers::{Decisions, decide};
 use self::replicas::Replicas;
 use self::selection::{CompressedLabels, remove_tenants, select};
 use crate::batch_builder::{Batches, WriteSummary};
+use crate::decoded_memory::DecodedMemory;
 use crate::error::IngestError;
 use crate::leader_state::coverage::Verdict;
 use crate::state::Ingest;
@@ -126,7 +127,7 @@ impl Deferred {
         let decisions: Decisions =
             decide(writer, (&self.shards, &*self.labels), &self.replicas, self.arrived.elapsed()).await?;
         let shards = select(&self.shards, &decisions, Verdict::Store);
-        let batches = Batches { written: summarize(&shards), shards };
+        let batches = Batches { written: summarize(&shards), shards, memory: DecodedMemory::default() };
         let written = writer.write_unobserved(batches, Arc::clone(&self.labels) as _).await?;
         writer.charge_tenant(&written, "HA standby");
         writer.ingest.metrics.ha_filled_samples.inc_by(decisions.filled);

@@ -19,6 +19,7 @@ mod aggregate_writer;
 mod aggregation;
 mod appender;
 mod batch_builder;
+mod decoded_memory;
 mod dedup;
 mod delays;
 mod deltas;

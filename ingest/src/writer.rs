@@ -135,7 +135,10 @@ impl TenantWriter {
         let cache = ingest.fingerprints.for_tenant(&tenant.id, &tenant.limits);
         let mut builder = BatchBuilder::new(&tenant, &cache, ingest.clock.latest_ms(), bytes);
         builder.reject_expired(&serving.engine);
-        Ok(fill(builder).map_err(DecodeError::from)?)
+        builder.charge_to(&ingest.memory);
+        let (batches, labels) = fill(builder).map_err(DecodeError::from)?;
+        batches.memory.check().map_err(IngestError::unavailable)?;
+        Ok((batches, labels))
     }
 
     /// Returns the batches of the selected points and of all metadata.
@@ -187,6 +190,7 @@ impl TenantWriter {
             let mut builder = BatchBuilder::resume(&tenant, &cache, latest_ms, writes);
             builder.deduplicate(DedupInterval::of(&tenant.limits));
             builder.reject_expired(&self.serving.engine);
+            builder.charge_to(&self.ingest.memory);
             for series in share.series {
                 add(&mut builder, series).map_err(DecodeError::from)?;
             }
@@ -196,7 +200,9 @@ impl TenantWriter {
             written.rejects.name_tenant(&tenant.id);
             all.join(written);
         }
-        Ok(writes.finish(all))
+        let batches = writes.finish(all);
+        batches.memory.check().map_err(IngestError::unavailable)?;
+        Ok(batches)
     }
 
     /// Returns shared batches with the points at the indexes that the shares have.

@@ -339,7 +339,7 @@ mod tests {
         let cache = cache.for_tenant(&tenant.id, &tenant.limits);
         let builder = BatchBuilder::new(tenant, &cache, NOW, request.len());
         let memory = MemoryPool::unlimited().empty_reservation();
-        let (Batches { shards, written }, labels) =
+        let (Batches { shards, written, .. }, labels) =
             decode((RemoteWriteVersion::V1, None), request, builder, memory).expect("well-formed");
         Split { shards, labels, written }
     }

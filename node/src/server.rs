@@ -251,7 +251,7 @@ impl Node {
         let mut registry = Registry::default();
         let clock = Arc::new(Clock::open(data.clock_path(), &mut registry));
         let options = engine_options(config, &data, &clock);
-        memory::register_limits(&mut registry, config.memory_bytes_max, options.series_max);
+        memory::register_limits(&mut registry, config.memory_bytes_max, &options);
         let opening = EngineOpener::new(options, &mut registry);
         let memory = MemoryPool::unlimited();
         registry.register_collector(Box::new(MemoryMetrics(memory.clone())));

@@ -73,6 +73,8 @@ pub struct RejectedNewSeries {
 impl RejectedNewSeries {
     /// The value of `limit` if the series are not new, but have samples in a gap of their downsampled data.
     pub const DOWNSAMPLED: &str = "downsampled";
+    /// The value of `limit` if a node has no room for the series.
+    pub const NODE_FULL: &str = "storage.max-series";
     /// The value of `limit` if the series are not new, but have samples that lost a conflict.
     pub const CONFLICT: &str = "conflict";
 }

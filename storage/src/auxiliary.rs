@@ -24,6 +24,7 @@ use saturn_model::{
     TenantId, TimestampMs, work,
 };
 
+use crate::engine::fair_limit;
 use crate::error::{StorageError, check_cancelled};
 use crate::wire::Reader;
 
@@ -39,6 +40,34 @@ const METADATA_ROW: u8 = b'm';
 pub(crate) struct AuxiliaryLimits {
     pub(crate) exemplars: usize,
     pub(crate) metrics: usize,
+    /// The memory for the exemplars of all tenants, which they share by `fair_limit.rs`.
+    pub(crate) exemplar_bytes: u64,
+    /// The same for metadata.
+    pub(crate) metadata_bytes: u64,
+}
+
+/// Approximate memory use in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Sizes {
+    exemplars: u64,
+    metadata: u64,
+}
+
+/// The memory of a series with exemplars, an exemplar and a metadata entry besides their text: mostly nodes of trees.
+const SERIES_BYTES: usize = 500;
+const EXEMPLAR_BYTES: usize = 120;
+const METADATA_BYTES: usize = 400;
+
+fn series_bytes(labels: &Labels) -> u64 {
+    (SERIES_BYTES + labels.as_encoded().len()) as u64
+}
+
+fn exemplar_bytes(exemplar: &Exemplar) -> u64 {
+    (EXEMPLAR_BYTES + exemplar.size_bytes()) as u64
+}
+
+fn metadata_bytes(entries: &[MetricMetadata]) -> u64 {
+    entries.iter().map(|entry| (METADATA_BYTES + entry.metric.len() + entry.size_bytes()) as u64).sum()
 }
 
 /// The exemplars and metadata of one shard.
@@ -47,6 +76,8 @@ pub(crate) struct AuxiliaryStore {
     tenants: HashMap<TenantId, TenantAuxiliary>,
     /// The rows that changed since the last flush began.
     changed: BTreeSet<AuxiliaryKey>,
+    /// The sum of the tenants' sizes.
+    sizes: Sizes,
 }
 
 /// Identifies a row: the exemplars of one series, or the metadata of one metric.
@@ -69,7 +100,7 @@ pub(crate) struct AuxiliaryRow {
 pub(crate) struct DropCounts {
     /// Exemplars that were evicted because there were too many.
     pub(crate) exemplars: u64,
-    /// Metadata entries that were ignored because too many metrics already have metadata.
+    /// Metadata entries that were ignored because too many metrics have metadata, or for lack of memory.
     pub(crate) metadata: u64,
 }
 
@@ -93,6 +124,7 @@ struct TenantAuxiliary {
     by_time: BTreeSet<(TimestampMs, Fingerprint)>,
     exemplars: usize,
     metadata: BTreeMap<String, Vec<MetricMetadata>>,
+    sizes: Sizes,
 }
 
 impl AuxiliaryStore {
@@ -117,27 +149,27 @@ impl AuxiliaryStore {
         limits: AuxiliaryLimits,
         dropped: &mut DropCounts,
     ) {
-        let Self { tenants, changed } = self;
+        let Self { tenants, changed, sizes } = self;
         let auxiliary = tenants.entry(tenant.clone()).or_default();
-        let (_, exemplars) =
-            auxiliary.series.entry(series).or_insert_with(|| (labels.clone(), BTreeSet::new()));
-        let time = exemplar.timestamp;
-        if !exemplars.insert(exemplar) {
+        let others = sizes.exemplars - auxiliary.sizes.exemplars;
+        if !auxiliary.insert_exemplar(series, labels, exemplar) {
             return;
         }
-        auxiliary.by_time.insert((time, series));
-        auxiliary.exemplars += 1;
         changed.insert(AuxiliaryKey::Exemplars(tenant.clone(), series));
-        if exemplars.len() > EXEMPLARS_PER_SERIES_MAX {
+        if auxiliary.series[&series].1.len() > EXEMPLARS_PER_SERIES_MAX {
             auxiliary.drop_oldest_of(series);
             dropped.exemplars += 1;
         }
-        while auxiliary.exemplars > limits.exemplars {
-            let (_, oldest) = *auxiliary.by_time.first().expect("there are exemplars");
+
+        let is_too_large = |own: u64| fair_limit::is_reached(own, others + own, limits.exemplar_bytes);
+        while (auxiliary.exemplars > limits.exemplars || is_too_large(auxiliary.sizes.exemplars))
+            && let Some((_, oldest)) = auxiliary.by_time.first().copied()
+        {
             auxiliary.drop_oldest_of(oldest);
             changed.insert(AuxiliaryKey::Exemplars(tenant.clone(), oldest));
             dropped.exemplars += 1;
         }
+        sizes.exemplars = others + auxiliary.sizes.exemplars;
     }
 
     /// Adds metadata that a client sent, as the newest entry of its metric.
@@ -148,17 +180,12 @@ impl AuxiliaryStore {
         limits: AuxiliaryLimits,
         dropped: &mut DropCounts,
     ) {
-        let auxiliary = self.tenants.entry(tenant.clone()).or_default();
-        let is_new = !auxiliary.metadata.contains_key(&metadata.metric);
-        if is_new && auxiliary.metadata.len() >= limits.metrics {
-            dropped.metadata += 1;
-            return;
-        }
-        self.changed.insert(AuxiliaryKey::Metadata(tenant.clone(), metadata.metric.clone()));
-        let known = auxiliary.metadata.entry(metadata.metric.clone()).or_default();
-        known.retain(|other| *other != metadata);
-        known.insert(0, metadata);
-        known.truncate(METADATA_PER_METRIC_MAX);
+        self.change_metadata(tenant, metadata, limits, dropped, |known, metadata| {
+            known.retain(|other| *other != metadata);
+            known.insert(0, metadata);
+            known.truncate(METADATA_PER_METRIC_MAX);
+            true
+        });
     }
 
     /// Adds metadata from another replica, after the existing entries.
@@ -169,15 +196,39 @@ impl AuxiliaryStore {
         limits: AuxiliaryLimits,
         dropped: &mut DropCounts,
     ) {
+        self.change_metadata(tenant, metadata, limits, dropped, |known, metadata| {
+            let is_added = known.len() < METADATA_PER_METRIC_MAX && !known.contains(&metadata);
+            known.extend(is_added.then_some(metadata));
+            is_added
+        });
+    }
+
+    /// Lets `add` put metadata among the entries of its metric, if the limits allow that. It returns whether they have changed.
+    fn change_metadata(
+        &mut self,
+        tenant: &TenantId,
+        metadata: MetricMetadata,
+        limits: AuxiliaryLimits,
+        dropped: &mut DropCounts,
+        add: impl FnOnce(&mut Vec<MetricMetadata>, MetricMetadata) -> bool,
+    ) {
         let auxiliary = self.tenants.entry(tenant.clone()).or_default();
-        let known = auxiliary.metadata.get(&metadata.metric);
-        if known.is_none() && auxiliary.metadata.len() >= limits.metrics {
+        let is_new = !auxiliary.metadata.contains_key(&metadata.metric);
+        if is_new && auxiliary.metadata.len() >= limits.metrics
+            || fair_limit::is_reached(auxiliary.sizes.metadata, self.sizes.metadata, limits.metadata_bytes)
+        {
             dropped.metadata += 1;
             return;
         }
-        if known.is_none_or(|known| known.len() < METADATA_PER_METRIC_MAX && !known.contains(&metadata)) {
-            self.changed.insert(AuxiliaryKey::Metadata(tenant.clone(), metadata.metric.clone()));
-            auxiliary.metadata.entry(metadata.metric.clone()).or_default().push(metadata);
+
+        let key = AuxiliaryKey::Metadata(tenant.clone(), metadata.metric.clone());
+        let known = auxiliary.metadata.entry(metadata.metric.clone()).or_default();
+        let before = metadata_bytes(known);
+        if add(known, metadata) {
+            self.changed.insert(key);
+        }
+        for sizes in [&mut auxiliary.sizes, &mut self.sizes] {
+            sizes.metadata = sizes.metadata + metadata_bytes(known) - before;
         }
     }
 
@@ -276,23 +327,25 @@ impl AuxiliaryStore {
     /// matchers. Returns how many there were.
     pub(crate) fn delete_exemplars(&mut self, selection: &Selection) -> usize {
         let Selection { tenant, matchers, start, end, windows: _ } = selection;
-        let mut deleted = 0;
-        let Self { tenants, changed } = self;
+        let Self { tenants, changed, sizes } = self;
         let Some(auxiliary) = tenants.get_mut(tenant) else { return 0 };
-        let TenantAuxiliary { series, by_time, exemplars: count, .. } = auxiliary;
-        series.retain(|fingerprint, (labels, exemplars)| {
+        let (mut deleted, mut freed) = (0, 0);
+        auxiliary.series.retain(|fingerprint, (labels, exemplars)| {
             if satisfies(labels, matchers) {
-                let before = exemplars.len();
-                exemplars.retain(|e| !(start..=end).contains(&&e.timestamp));
-                if exemplars.len() < before {
-                    deleted += before - exemplars.len();
-                    by_time.retain(|(time, other)| other != fingerprint || !(start..=end).contains(&time));
+                for gone in exemplars.extract_if(.., |exemplar| (start..=end).contains(&&exemplar.timestamp))
+                {
+                    deleted += 1;
+                    freed += exemplar_bytes(&gone);
+                    auxiliary.by_time.remove(&(gone.timestamp, *fingerprint));
                     changed.insert(AuxiliaryKey::Exemplars(tenant.clone(), *fingerprint));
                 }
             }
+            freed += if exemplars.is_empty() { series_bytes(labels) } else { 0 };
             !exemplars.is_empty()
         });
-        *count -= deleted;
+        auxiliary.exemplars -= deleted;
+        auxiliary.sizes.exemplars -= freed;
+        sizes.exemplars -= freed;
         deleted
     }
 
@@ -301,6 +354,7 @@ impl AuxiliaryStore {
         let Some(auxiliary) = self.tenants.get_mut(tenant) else { return 0 };
         let metrics = std::mem::take(&mut auxiliary.metadata).into_keys();
         let count = metrics.len();
+        self.sizes.metadata -= std::mem::take(&mut auxiliary.sizes.metadata);
         self.changed.extend(metrics.map(|metric| AuxiliaryKey::Metadata(tenant.clone(), metric)));
         count
     }
@@ -362,14 +416,11 @@ impl AuxiliaryStore {
             EXEMPLARS_ROW => {
                 let series = Fingerprint(u128::from_be_bytes(key.name.try_into().ok()?));
                 let labels = Labels::from_encoded(reader.string()?).ok()?;
-                let mut exemplars = BTreeSet::new();
+                let before = auxiliary.sizes.exemplars;
                 while !reader.is_empty() {
-                    let exemplar = take_exemplar(&mut reader)?;
-                    auxiliary.by_time.insert((exemplar.timestamp, series));
-                    exemplars.insert(exemplar);
+                    auxiliary.insert_exemplar(series, &labels, take_exemplar(&mut reader)?);
                 }
-                auxiliary.exemplars += exemplars.len();
-                auxiliary.series.insert(series, (labels, exemplars));
+                self.sizes.exemplars += auxiliary.sizes.exemplars - before;
             }
             METADATA_ROW => {
                 let metric = std::str::from_utf8(key.name).ok()?;
@@ -377,6 +428,8 @@ impl AuxiliaryStore {
                 while !reader.is_empty() {
                     all.push(take_metadata(&mut reader, metric)?);
                 }
+                auxiliary.sizes.metadata += metadata_bytes(&all);
+                self.sizes.metadata += metadata_bytes(&all);
                 auxiliary.metadata.insert(metric.to_owned(), all);
             }
             _ => return None,
@@ -386,14 +439,32 @@ impl AuxiliaryStore {
 }
 
 impl TenantAuxiliary {
+    /// Returns whether the exemplar is new.
+    fn insert_exemplar(&mut self, series: Fingerprint, labels: &Labels, exemplar: Exemplar) -> bool {
+        let (_, exemplars) = self.series.entry(series).or_insert_with(|| {
+            self.sizes.exemplars += series_bytes(labels);
+            (labels.clone(), BTreeSet::new())
+        });
+        let (time, bytes) = (exemplar.timestamp, exemplar_bytes(&exemplar));
+        let is_new = exemplars.insert(exemplar);
+        if is_new {
+            self.by_time.insert((time, series));
+            self.exemplars += 1;
+            self.sizes.exemplars += bytes;
+        }
+        is_new
+    }
+
     fn drop_oldest_of(&mut self, series: Fingerprint) {
-        let (_, exemplars) = self.series.get_mut(&series).expect("a series with a time has exemplars");
-        let gone = exemplars.pop_first().expect("a series that is there has exemplars").timestamp;
+        let (labels, exemplars) = self.series.get_mut(&series).expect("a series with a time has exemplars");
+        let gone = exemplars.pop_first().expect("a series that is there has exemplars");
         self.exemplars -= 1;
-        if exemplars.first().is_none_or(|next| next.timestamp != gone) {
-            self.by_time.remove(&(gone, series));
+        self.sizes.exemplars -= exemplar_bytes(&gone);
+        if exemplars.first().is_none_or(|next| next.timestamp != gone.timestamp) {
+            self.by_time.remove(&(gone.timestamp, series));
         }
         if exemplars.is_empty() {
+            self.sizes.exemplars -= series_bytes(labels);
             self.series.remove(&series);
         }
     }
@@ -461,175 +532,4 @@ pub(crate) fn take_metadata(reader: &mut Reader<'_>, metric: &str) -> Option<Met
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-    use proptest::sample::Index;
-
-    const SHARD: ShardId = ShardId(7);
-    const LIMITS: AuxiliaryLimits = AuxiliaryLimits { exemplars: 10, metrics: 3 };
-
-    fn tenant() -> TenantId {
-        TenantId::new("demo").expect("valid")
-    }
-
-    fn exemplar(time: i64, value: u8) -> Exemplar {
-        let labels = Labels::from_pairs([("id", value.to_string().as_str())]).expect("valid");
-        Exemplar { timestamp: TimestampMs(time), value: f64::from(value), labels }
-    }
-
-    fn series(number: u8) -> (Fingerprint, Labels) {
-        let labels = Labels::from_pairs([("n", number.to_string().as_str())]).expect("valid");
-        (Fingerprint::of(&tenant(), labels.as_encoded()), labels)
-    }
-
-    fn add(auxiliary: &mut AuxiliaryStore, number: u8, exemplar: Exemplar) -> u64 {
-        let (fingerprint, labels) = series(number);
-        let mut dropped = DropCounts::default();
-        auxiliary.add_exemplar(&tenant(), (fingerprint, &labels), exemplar, LIMITS, &mut dropped);
-        dropped.exemplars
-    }
-
-    fn all(auxiliary: &AuxiliaryStore) -> Vec<SeriesExemplars> {
-        let everything = (TimestampMs(i64::MIN), TimestampMs(i64::MAX));
-        let mut found = auxiliary.exemplars(&tenant(), &[], everything);
-        found.sort_by(|a, b| a.labels.cmp(&b.labels));
-        found
-    }
-
-    fn metadata(metric: &str, help: &str) -> MetricMetadata {
-        let (metric, help, unit) = (metric.to_owned(), help.to_owned(), String::new());
-        MetricMetadata { metric, kind: MetricType::Counter, help, unit }
-    }
-
-    fn reopened(rows: &[AuxiliaryRow]) -> AuxiliaryStore {
-        let mut auxiliary = AuxiliaryStore::default();
-        for AuxiliaryRow { key, value, .. } in rows {
-            let key = RowKey::read(key).expect("own key");
-            assert_eq!(key.shard, SHARD);
-            auxiliary.restore(&key, value.as_ref().expect("a row that is there")).expect("own row");
-        }
-        auxiliary
-    }
-
-    proptest! {
-        /// The newest exemplars are kept regardless of order and repetition, and the rows contain all of
-        /// them.
-        #[test]
-        fn order_and_repetition_make_no_difference(
-            input in proptest::collection::vec((0_u8..4, 0_i64..12, 0_u8..3), 0..40),
-            shuffled in proptest::collection::vec(any::<Index>(), 0..40),
-        ) {
-            let (mut auxiliary, mut again) = (AuxiliaryStore::default(), AuxiliaryStore::default());
-            for (number, time, value) in &input {
-                add(&mut auxiliary, *number, exemplar(*time, *value));
-            }
-            for index in shuffled.iter().filter(|_| !input.is_empty()) {
-                let (number, time, value) = input[index.index(input.len())];
-                add(&mut again, number, exemplar(time, value));
-            }
-            for (number, time, value) in input.iter().rev() {
-                add(&mut again, *number, exemplar(*time, *value));
-            }
-            let kept: usize = all(&auxiliary).iter().map(|series| series.exemplars.len()).sum();
-            let different: BTreeSet<_> = input.iter().collect();
-            prop_assert_eq!(kept, different.len().min(LIMITS.exemplars));
-            prop_assert_eq!(all(&auxiliary), all(&again));
-            let times = all(&auxiliary).into_iter().flat_map(|s| s.exemplars).map(|e| e.timestamp.0);
-            let mut times: Vec<i64> = times.collect();
-            times.sort_unstable();
-            let mut newest: Vec<i64> = different.iter().map(|(_, time, _)| *time).collect();
-            newest.sort_unstable();
-            prop_assert_eq!(times, newest.split_off(newest.len() - kept));
-
-            let rows: Vec<AuxiliaryRow> =
-                auxiliary.take_changed(SHARD).into_iter().filter(|row| row.value.is_some()).collect();
-            prop_assert!(!auxiliary.is_changed());
-            prop_assert_eq!(all(&reopened(&rows)), all(&auxiliary));
-        }
-
-        #[test]
-        fn corrupt_rows_are_rejected_or_decoded(
-            kind in prop_oneof![Just(b'e'), Just(b'm'), any::<u8>()],
-            name in proptest::collection::vec(any::<u8>(), 0..20),
-            value in proptest::collection::vec(any::<u8>(), 0..60),
-        ) {
-            let key = [&[kind, 0, 7], b"demo\0".as_slice(), &name].concat();
-            if let Some(key) = RowKey::read(&key) {
-                let _ = AuxiliaryStore::default().restore(&key, &value);
-            }
-            let _ = RowKey::read(&name);
-        }
-    }
-
-    #[test]
-    fn a_busy_series_drops_its_own_oldest() {
-        let limits = AuxiliaryLimits { exemplars: usize::MAX, metrics: 1 };
-        let (mut auxiliary, mut dropped) = (AuxiliaryStore::default(), DropCounts::default());
-        let (fingerprint, labels) = series(1);
-        for time in 0..600 {
-            let exemplar = exemplar(time, 1);
-            auxiliary.add_exemplar(&tenant(), (fingerprint, &labels), exemplar, limits, &mut dropped);
-        }
-        let kept = &all(&auxiliary)[0].exemplars;
-        assert_eq!((kept.len(), dropped.exemplars), (512, 88));
-        assert_eq!(kept[0].timestamp, TimestampMs(88));
-    }
-
-    #[test]
-    fn deleted_exemplars_are_removed_with_their_rows() {
-        let mut auxiliary = AuxiliaryStore::default();
-        for (number, time) in [(1, 1), (1, 5), (2, 5), (3, 2)] {
-            add(&mut auxiliary, number, exemplar(time, 0));
-        }
-        auxiliary.take_changed(SHARD);
-        let not_3 = Matcher::new("n", saturn_model::MatchOp::NotEqual, "3").expect("valid");
-        let selection = Selection {
-            tenant: tenant(),
-            matchers: vec![not_3],
-            start: TimestampMs(2),
-            end: TimestampMs(9),
-            windows: None,
-        };
-        auxiliary.delete_exemplars(&selection);
-        let left = |auxiliary: &AuxiliaryStore| -> Vec<(String, i64)> {
-            let left = all(auxiliary);
-            left.iter()
-                .flat_map(|s| s.exemplars.iter().map(|e| (s.labels.to_string(), e.timestamp.0)))
-                .collect()
-        };
-        assert_eq!(left(&auxiliary), [("{n=\"1\"}".into(), 1), ("{n=\"3\"}".into(), 2)]);
-        let rows = auxiliary.take_changed(SHARD);
-        assert_eq!(rows.iter().filter(|row| row.value.is_none()).count(), 1);
-        assert_eq!(rows.len(), 2);
-        auxiliary.mark_changed(&rows);
-        assert!(auxiliary.is_changed());
-        // The count is right: ten exemplars fit, minus the two that remain.
-        let dropped: u64 = (10..20).map(|time| add(&mut auxiliary, 4, exemplar(time, 0))).sum();
-        assert_eq!(dropped, 2);
-    }
-
-    #[test]
-    fn metadata_is_bounded_by_metrics_and_the_newest_comes_first() {
-        let (mut auxiliary, mut dropped) = (AuxiliaryStore::default(), DropCounts::default());
-        for (metric, help) in [("a", "1"), ("b", "1"), ("a", "2"), ("c", "1"), ("d", "1"), ("a", "1")] {
-            auxiliary.add_metadata(&tenant(), metadata(metric, help), LIMITS, &mut dropped);
-        }
-        assert_eq!(dropped.metadata, 1);
-        let helps = |auxiliary: &AuxiliaryStore, metric| -> Vec<String> {
-            auxiliary.metadata(&tenant(), Some(metric), 9).0.into_iter().map(|known| known.help).collect()
-        };
-        assert_eq!(helps(&auxiliary, "a"), ["1", "2"]);
-        for help in 0..20 {
-            auxiliary.add_metadata(&tenant(), metadata("a", &help.to_string()), LIMITS, &mut dropped);
-        }
-        assert_eq!(helps(&auxiliary, "a")[..2], ["19", "18"]);
-        assert_eq!(helps(&auxiliary, "a").len(), METADATA_PER_METRIC_MAX);
-        let (some, more) = auxiliary.metadata(&tenant(), None, 2);
-        assert_eq!((some.len(), more), (METADATA_PER_METRIC_MAX + 1, true));
-        assert!(auxiliary.has_metadata(&tenant(), &metadata("b", "1")));
-        let rows = auxiliary.take_changed(SHARD);
-        let reopened = reopened(&rows);
-        assert_eq!(reopened.metadata(&tenant(), None, 9), auxiliary.metadata(&tenant(), None, 9));
-    }
-}
+mod tests;

@@ -21,7 +21,7 @@ use roaring::RoaringBitmap;
 use saturn_model::{SeriesColumns, ShardId};
 
 use crate::error::StorageError;
-use crate::rocks::{CacheHint, Meta, Rocks};
+use crate::rocks::{CacheHint, Meta, MetaCopy, Rocks};
 use crate::segments::day_rows::{self, Day};
 use crate::segments::keys::{INDEX_SERIES, Segment, SegmentKey, SeriesKey, SeriesRow, Span, TierSegment};
 use crate::segments::mask::TombstoneMask;
@@ -138,6 +138,9 @@ pub(crate) fn check(
             return Ok(None);
         }
     };
+    if let Err(error) = rocks.each_meta_row(MetaCopy::Second, |_, _| Some(())) {
+        check.report_family("copy of meta", error)?;
+    }
     check.report.rows += (meta.segments.len() + meta.tombstones.len() + meta.resident.len()) as u64;
     match rocks.data_files() {
         Ok(files) => check.files = files.into_iter().map(|file| (file.segment, file.name)).collect(),

@@ -13,6 +13,8 @@ pub(crate) mod clock;
 pub(crate) mod disk;
 pub(crate) mod durability;
 pub(crate) mod failpoints;
+pub(crate) mod fair_limit;
+pub(crate) mod head_pressure;
 mod healing;
 mod history;
 pub(crate) mod maintenance;
@@ -529,7 +531,7 @@ impl Engine {
             head_series: shards.values().map(|shard| shard.head.lock().samples.series() as u64).sum(),
             head_bytes: store.head_bytes(),
             series: shards.values().map(|shard| shard.index.read().len()).sum(),
-            index_bytes: (index_bytes + store.tables.bytes()) as u64,
+            index_bytes: index_bytes as u64 + store.tables.bytes(),
             head_samples: store.samples_in_memory(),
             wal_bytes: store.wal().bytes(),
             disk_bytes: store.rocks.disk_bytes(),

@@ -13,14 +13,15 @@
 //! group u32 BE, 0x02, key                        one entry of the group's key-value store
 //! ```
 
+mod salvage;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use rocksdb::{
-    DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, Options, ReadOptions, ReadTier, WriteBatch,
-    WriteOptions,
+    DB, Direction, ErrorKind, IteratorMode, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
 };
 use saturn_encryption::Encryption;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -37,8 +38,6 @@ const BATCH_MAX: usize = 1024;
 const MEMTABLE_BYTES: usize = 8 << 20;
 /// The file with the sequence number of the last synced write, in the database's directory.
 const COUNTER_FILE: &str = "durable";
-/// The highest group that a salvage looks for.
-const GROUPS_MAX: u32 = 1 << 16;
 
 const VALUE: u8 = 0;
 const ENTRY: u8 = 1;
@@ -91,6 +90,7 @@ pub struct GroupLog {
     thread: Option<JoinHandle<()>>,
     /// Set when a write failed, because RocksDB may then reject all further writes.
     has_failed: Arc<AtomicBool>,
+    synced_writes: Arc<AtomicU64>,
 }
 
 fn key(group: u32, kind: u8, rest: &[u8]) -> Vec<u8> {
@@ -137,31 +137,35 @@ impl GroupLog {
         let (writes, waiting) = mpsc::channel(WAITING_MAX);
         let thread = std::thread::Builder::new().name("group-log".into());
         let has_failed = Arc::new(AtomicBool::new(false));
-        let (writing, failed) = (Arc::clone(&db), Arc::clone(&has_failed));
+        let synced_writes = Arc::new(AtomicU64::new(0));
+        let (writing, failed, synced) =
+            (Arc::clone(&db), Arc::clone(&has_failed), Arc::clone(&synced_writes));
         let thread = thread
-            .spawn(move || write_all(&writing, waiting, &counter, &failed))
+            .spawn(move || write_all(&writing, waiting, &counter, &failed, &synced))
             .map_err(|e| error_at(path, "start a thread for", e))?;
-        Ok(Self { db, path: path.into(), writes: Some(writes), thread: Some(thread), has_failed })
+        Ok(Self {
+            db,
+            path: path.into(),
+            writes: Some(writes),
+            thread: Some(thread),
+            has_failed,
+            synced_writes,
+        })
     }
 
-    /// Returns the readable entries of the key-value stores in a damaged database, by group. Removes nothing.
-    pub fn salvage_store_entries(path: &Path, encryption: &Encryption) -> Vec<(u32, KeyValue)> {
-        let mut options = encrypted::apply(encryption, Options::default());
-        options.set_paranoid_checks(false);
-        options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
-        options.set_info_logger(crate::rocks::info_log::logger());
-        let Ok(()) = record_types::restore(path) else { return Vec::new() };
-        let Ok(db) = DB::open_for_read_only(&options, path, false) else { return Vec::new() };
-
-        let mut entries = Vec::new();
-        for group in 0..=GROUPS_MAX {
-            let prefix = key(group, STORE_ENTRY, &[]);
-            let rows = db.iterator(IteratorMode::From(&prefix, Direction::Forward)).map_while(Result::ok);
-            let own = rows
-                .map_while(|(key, value)| Some((key.strip_prefix(&prefix[..])?.to_vec(), value.into_vec())));
-            entries.extend(own.map(|entry| (group, entry)));
+    /// Fails with `Corrupt` if the log lacks writes that [`GroupLog::synced_writes`] has once counted.
+    pub fn expect_writes(&self, synced: u64) -> Result<(), StorageError> {
+        let found = self.db.latest_sequence_number();
+        if found >= synced {
+            return Ok(());
         }
-        entries
+        let reason = format!("it ends at write {found} of {synced}, so it is new or an older copy");
+        Err(StorageError::Corrupt { path: self.path.clone(), offset: 0, reason })
+    }
+
+    /// The number of the last synced write since the log was opened, or 0.
+    pub fn synced_writes(&self) -> u64 {
+        self.synced_writes.load(Ordering::Acquire)
     }
 
     /// Whether a write has failed, or a read has found damage, since the log was opened. Then it must be reopened.
@@ -316,7 +320,13 @@ fn error_at(path: &Path, action: &str, error: impl Into<crate::error::Cause>) ->
 }
 
 /// The writer thread: writes batch after batch, until all senders are gone.
-fn write_all(db: &DB, mut waiting: mpsc::Receiver<Write>, counter: &WriteCounter, has_failed: &AtomicBool) {
+fn write_all(
+    db: &DB,
+    mut waiting: mpsc::Receiver<Write>,
+    counter: &WriteCounter,
+    has_failed: &AtomicBool,
+    synced: &AtomicU64,
+) {
     let mut writes = Vec::new();
     while waiting.blocking_recv_many(&mut writes, BATCH_MAX) > 0 {
         let mut batch = WriteBatch::default();
@@ -330,6 +340,7 @@ fn write_all(db: &DB, mut waiting: mpsc::Receiver<Write>, counter: &WriteCounter
         has_failed.fetch_or(written.is_err(), Ordering::AcqRel);
         if is_synced && written.is_ok() {
             counter.save(db.latest_sequence_number());
+            synced.store(db.latest_sequence_number(), Ordering::Release);
         }
         for write in writes.drain(..) {
             // The sender may be gone and does not need the result.

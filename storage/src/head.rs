@@ -10,6 +10,7 @@ pub(crate) mod histograms;
 pub(crate) mod index;
 pub(crate) mod late_writes;
 pub(crate) mod lateness;
+pub(crate) mod memory_quota;
 pub(crate) mod minute_sums;
 pub(crate) mod ordinal_history;
 mod periods;

@@ -35,6 +35,7 @@
 )]
 
 mod auxiliary;
+mod bad_sectors;
 mod cardinality;
 mod check;
 mod checkpoint;
@@ -67,6 +68,7 @@ mod wire;
 extern crate self as saturn_storage;
 
 pub use auxiliary::ExportedAuxiliary;
+pub use bad_sectors::is_bad_sector;
 pub use check::offline::{OfflineInspector, OfflineStats, SegmentInfo, SeriesInfo, WalRecordInfo};
 pub use check::{CheckReport, Corruption};
 pub use engine::admitted::AdmittedSeries;
@@ -98,6 +100,7 @@ pub use exchange::snapshot::{
 pub use exchange::tenant_copy::{CopyScope, RetentionHorizon, SeriesDigest, StoredPeriod};
 pub use group_log::{GroupLog, GroupLogChange, KeyValue, SyncMode};
 pub use head::series_quota::{SeriesLimit, SeriesLimits};
+pub use head::table::SeriesLoad;
 pub use history::batch::{HISTORY_SERIES_WEIGHT_MAX, HistoryRecord, SourceResolution};
 pub use history::columns::ColumnCodec;
 pub use history::downsampled::DownsampledRecord;

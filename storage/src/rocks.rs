@@ -11,13 +11,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rocksdb::{
     Cache, ColumnFamily, ColumnFamilyDescriptor, DB, FlushOptions, IngestExternalFileOptions, IteratorMode,
-    Options, SstFileWriter, WriteBatch, WriteOptions,
+    Options, PrefixRange, SstFileWriter, WriteBatch, WriteOptions,
 };
 
 use roaring::RoaringBitmap;
 use saturn_model::ShardId;
 
 use crate::auxiliary::{self, AuxiliaryRow, RowKey};
+use crate::bad_sectors;
 use crate::engine::options::EngineOptions;
 use crate::error::StorageError;
 use crate::segments::day_rows;
@@ -30,18 +31,20 @@ pub(crate) mod encrypted;
 mod index_rows;
 pub(crate) mod info_log;
 mod meta;
+mod meta_copy;
 mod migrations;
 mod options;
 mod read_only;
 pub(crate) mod rebuild;
 pub(crate) mod record_types;
-mod repair;
+pub(crate) mod repair;
 mod segment_reader;
 pub(crate) mod suspects;
 mod write_counter;
 
 pub(crate) use index_rows::{IndexWrite, RowSnapshot};
 pub(crate) use meta::Meta;
+pub(crate) use meta_copy::MetaCopy;
 use options::{
     data_options, database_options, read_options, remove_old_options, rows_options, table_options,
 };
@@ -179,24 +182,27 @@ impl Rocks {
         if let Some(checksums) = segment.encode_checksums() {
             batch.put_cf(self.family(CHECKSUMS), &key, checksums);
         }
-        batch.put_cf(self.family(META), key, value);
+        self.put_meta(batch, key, value);
     }
 
     /// Removes the rows of a segment or a tier segment.
     fn delete_segment(&self, batch: &mut WriteBatch, key: &[u8]) {
-        batch.delete_cf(self.family(META), key);
+        self.delete_meta(batch, key);
         if key.first() == Some(&META_SEGMENT) {
             batch.delete_cf(self.family(CHECKSUMS), key);
         }
     }
 
+    /// Calls `each` for the rows whose keys begin with `prefix`.
     fn for_each_row(
         &self,
         family: &str,
+        prefix: &[u8],
         mut each: impl FnMut(&[u8], &[u8]) -> Option<()>,
     ) -> Result<(), StorageError> {
-        let rows = self.db.iterator_cf_opt(self.family(family), read_options(), IteratorMode::Start);
-        for row in rows {
+        let mut options = read_options();
+        options.set_iterate_range(PrefixRange(prefix));
+        for row in self.db.iterator_cf_opt(self.family(family), options, IteratorMode::Start) {
             let (key, value) = row.map_err(|e| self.error("read", e))?;
             each(&key, &value).ok_or_else(|| self.corrupt_row(family, &key))?;
         }
@@ -206,8 +212,8 @@ impl Rocks {
     /// Records that the directory is complete, and where replay starts.
     pub(crate) fn initialise(&self, replay_from: u64) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_VERSION, FORMAT_VERSION_ROLLBACK.to_le_bytes());
-        batch.put_cf(self.family(META), META_REPLAY_FROM, replay_from.to_le_bytes());
+        self.put_meta(&mut batch, META_VERSION, FORMAT_VERSION_ROLLBACK.to_le_bytes());
+        self.put_meta(&mut batch, META_REPLAY_FROM, replay_from.to_le_bytes());
         self.write_durably(batch)
     }
 
@@ -227,9 +233,9 @@ impl Rocks {
     ) -> Result<(), StorageError> {
         // Reserve the ordinals first: if one were assigned again, its row would describe another series.
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_NEXT_SEGMENT, next_segment.to_le_bytes());
+        self.put_meta(&mut batch, META_NEXT_SEGMENT, next_segment.to_le_bytes());
         for (shard, ordinals) in ordinals {
-            batch.put_cf(self.family(META), shard_key(META_ORDINALS, shard), ordinals.to_le_bytes());
+            self.put_meta(&mut batch, shard_key(META_ORDINALS, shard), ordinals.to_le_bytes());
         }
         self.write_durably(batch)?;
         let put = |row: SeriesRow| {
@@ -250,13 +256,13 @@ impl Rocks {
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         if let Some(replay_from) = replay_from {
-            batch.put_cf(self.family(META), META_REPLAY_FROM, replay_from.to_le_bytes());
+            self.put_meta(&mut batch, META_REPLAY_FROM, replay_from.to_le_bytes());
         }
         segments.for_each(|segment| self.put_segment(&mut batch, segment));
         for (key, value) in
             resident.map(|resident| resident.to_row()).chain(tier_data.iter().map(TierSegment::to_row))
         {
-            batch.put_cf(self.family(META), key, value);
+            self.put_meta(&mut batch, key, value);
         }
         for row in index {
             self.add_index_write(&mut batch, row);
@@ -270,7 +276,7 @@ impl Rocks {
         &self,
         mut each: impl FnMut(&RowKey<'_>, &[u8]) -> Option<()>,
     ) -> Result<(), StorageError> {
-        self.for_each_row(AUXILIARY, |key, value| each(&RowKey::read(key)?, value))
+        self.for_each_row(AUXILIARY, &[], |key, value| each(&RowKey::read(key)?, value))
     }
 
     /// Permanently reserves the ordinals of shards, and a segment number.
@@ -280,9 +286,9 @@ impl Rocks {
         next_segment: u64,
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_NEXT_SEGMENT, next_segment.to_le_bytes());
+        self.put_meta(&mut batch, META_NEXT_SEGMENT, next_segment.to_le_bytes());
         for (shard, ordinals) in ordinals {
-            batch.put_cf(self.family(META), shard_key(META_ORDINALS, *shard), ordinals.to_le_bytes());
+            self.put_meta(&mut batch, shard_key(META_ORDINALS, *shard), ordinals.to_le_bytes());
         }
         self.write_durably(batch)
     }
@@ -306,10 +312,10 @@ impl Rocks {
         let mut batch = WriteBatch::default();
         let shard = dropped.resident.shard;
         let (key, value) = dropped.resident.to_row();
-        batch.put_cf(self.family(META), key, value);
+        self.put_meta(&mut batch, key, value);
         dropped.segments.iter().for_each(|key| self.delete_segment(&mut batch, key));
         for tombstone in dropped.tombstones {
-            batch.delete_cf(self.family(META), tombstone.to_row().0);
+            self.delete_meta(&mut batch, tombstone.to_row().0);
         }
         for row in dropped.index {
             self.add_index_write(&mut batch, row);
@@ -337,7 +343,7 @@ impl Rocks {
     /// Permanently reserves the segment numbers below `next_segment`.
     pub(crate) fn reserve_number(&self, next_segment: u64) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_NEXT_SEGMENT, next_segment.to_le_bytes());
+        self.put_meta(&mut batch, META_NEXT_SEGMENT, next_segment.to_le_bytes());
         self.write_durably(batch)
     }
 
@@ -350,14 +356,14 @@ impl Rocks {
         next_segment: u64,
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_NEXT_SEGMENT, next_segment.to_le_bytes());
+        self.put_meta(&mut batch, META_NEXT_SEGMENT, next_segment.to_le_bytes());
         for tombstone in tombstones {
             let (key, value) = tombstone.to_row();
-            batch.put_cf(self.family(META), key, value);
+            self.put_meta(&mut batch, key, value);
         }
         for (shard, through) in deleted {
             let [high, low] = shard.0.to_be_bytes();
-            batch.put_cf(self.family(META), [META_DELETED, high, low], through.to_le_bytes());
+            self.put_meta(&mut batch, [META_DELETED, high, low], through.to_le_bytes());
         }
         self.write_durably(batch)
     }
@@ -378,10 +384,10 @@ impl Rocks {
         removed.for_each(|key| self.delete_segment(&mut batch, &key));
         added.for_each(|segment| self.put_segment(&mut batch, segment));
         for (key, value) in tiers_added.map(TierSegment::to_row) {
-            batch.put_cf(self.family(META), key, value);
+            self.put_meta(&mut batch, key, value);
         }
         for tombstone in obsolete {
-            batch.delete_cf(self.family(META), tombstone.to_row().0);
+            self.delete_meta(&mut batch, tombstone.to_row().0);
         }
         self.write_durably(batch)
     }
@@ -390,9 +396,14 @@ impl Rocks {
         let mut options = WriteOptions::default();
         options.set_sync(true);
         self.writes.with_next_number(|number| {
-            batch.put_cf(self.family(META), META_WRITES, number.to_le_bytes());
+            self.put_meta(&mut batch, META_WRITES, number.to_le_bytes());
             self.db.write_opt(batch, &options).map_err(|e| self.write_error("write rows to", e))
         })
+    }
+
+    /// Checks that the disk accepts a durable write.
+    pub(crate) fn probe_disk(&self) -> Result<(), StorageError> {
+        self.write_durably(WriteBatch::default())
     }
 
     /// Starts to move all rows from RocksDB's log into table files. Damage to the log then cannot undo their writes.
@@ -559,9 +570,13 @@ fn opening_error(path: &Path, options: &EngineOptions, error: rocksdb::Error) ->
     read_error(path, "open", error)
 }
 
-/// Whether RocksDB has found a file damaged or missing. Other errors may be temporary.
+/// Whether RocksDB has found a file damaged, unreadable or missing. Other errors may be temporary.
 pub(crate) fn is_damage(error: &rocksdb::Error) -> bool {
-    error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file")
+    let text = error.as_ref();
+    let is_read = text.contains("While pread") || text.contains("While reading");
+    error.kind() == rocksdb::ErrorKind::Corruption
+        || text.contains("No such file")
+        || is_read && text.contains(bad_sectors::ERROR_TEXT)
 }
 
 fn read_error(path: &Path, action: &str, error: rocksdb::Error) -> StorageError {

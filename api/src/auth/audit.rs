@@ -198,10 +198,13 @@ impl LogFile {
             fs::remove_file(earlier.remove(0))?;
         }
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(&path)?;
-        let mut text = String::new();
-        file.read_to_string(&mut text)?;
+        // Damage must not end the log. `saturnctl audit verify` reports it.
+        let mut text = Vec::new();
+        if file.read_to_end(&mut text).is_err() {
+            text.clear();
+        }
         // The node stopped while it was writing the last line.
-        let whole = text.rfind('\n').map_or(0, |end| end + 1);
+        let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         if whole < text.len() {
             file.set_len(whole as u64)?;
             file.seek(io::SeekFrom::End(0))?;
@@ -210,14 +213,14 @@ impl LogFile {
 
         let mut last_file = &path;
         if let Some(previous) = earlier.last().filter(|_| whole == 0) {
-            text = fs::read_to_string(previous)?;
+            text = fs::read(previous).unwrap_or_default();
             last_file = previous;
         }
+        let text = String::from_utf8_lossy(&text);
         let mut chain = AuditChain::default();
         if let Some(last) =
             text.lines().last().and_then(|last| encryption.decode_line(last_file, last.as_bytes()))
         {
-            // `saturnctl audit verify` reports a damaged line.
             let _ = chain.check(&String::from_utf8_lossy(&last));
         }
         Ok(Self { month, path, file, chain })

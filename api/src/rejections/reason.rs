@@ -49,8 +49,10 @@ const HOSTS: RejectionReason = reason(
     "hosts_max",
     "Check that the label instance names hosts and not pods or requests, or raise hosts_max.",
 );
-const NODE_SERIES: RejectionReason =
-    reason("storage.max-series", "A node is full. Add nodes or memory, or raise --storage.max-series.");
+const NODE_SERIES: RejectionReason = reason(
+    "storage.max-series",
+    "A node is full. Remove labels with many or long values, or add nodes or memory.",
+);
 const IMPORT_SERIES: RejectionReason =
     reason("import_series_per_day_max", "Import fewer series, or raise import_series_per_day_max.");
 const DOWNSAMPLED: RejectionReason = reason(

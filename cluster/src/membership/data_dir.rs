@@ -19,9 +19,9 @@ use saturn_ring::{Generation, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::membership::data_key;
 use crate::membership::losses::{self, LocalLosses};
 use crate::membership::placement_file::{self, PlacementFile};
+use crate::membership::{data_key, progress};
 use crate::runtime::files::{remove, replace_file};
 use crate::runtime::state_files;
 
@@ -32,7 +32,7 @@ const FORMAT_ENCRYPTED: u32 = 2;
 /// Exists from the moment a node learns that it was removed until it has started as a new node.
 const REMOVAL_FILE: &str = "removal.json";
 /// The files that belong to one membership. The audit log is not among them.
-const MEMBER_FILES: [&str; 12] = [
+const MEMBER_FILES: [&str; 16] = [
     "storage",
     "raft",
     placement_file::BASE,
@@ -44,6 +44,10 @@ const MEMBER_FILES: [&str; 12] = [
     "positions.json",
     "unverified.json",
     "recovery.json",
+    progress::FILE,
+    "placement.json.copy",
+    "losses.json.copy",
+    "node.json.copy",
     "node.json",
 ];
 
@@ -221,12 +225,13 @@ impl DataDir {
 
     /// Whether the node was ever confirmed as a member of its cluster.
     pub(crate) fn was_member(&self) -> bool {
-        self.path.join("member").exists()
+        self.path.join("member").exists() || self.progress().is_some()
     }
 
     /// Records that the node was confirmed as a member.
     pub(crate) fn remember_membership(&self) -> anyhow::Result<()> {
-        if self.was_member() { Ok(()) } else { replace_file(&self.path.join("member"), b"") }
+        let file = self.path.join("member");
+        if file.exists() { Ok(()) } else { replace_file(&file, b"") }
     }
 
     /// The files that hold the placement which the node adopted last.
@@ -251,7 +256,7 @@ fn write_node_file(
     let data_key = encryption.key().map(|key| key.id());
     let format = if data_key.is_some() { FORMAT_ENCRYPTED } else { FORMAT };
     let node = NodeFile { format, node_id: id.to_string(), generation: generation.0, data_key };
-    state_files::store_twice(&path.join("node.json"), state_files::encode(&node), &Encryption::default())
+    state_files::store_twice(&path.join("node.json"), &node, &Encryption::default()).map(drop)
 }
 
 fn read_node_file(file: &Path) -> anyhow::Result<Option<NodeFile>> {

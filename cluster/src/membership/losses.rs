@@ -128,7 +128,7 @@ impl LocalLosses {
         change(&mut next);
 
         if next != *self.file.read() {
-            state_files::store_twice(&self.path, state_files::encode(&next), &self.encryption)?;
+            state_files::store_twice(&self.path, &next, &self.encryption)?;
             *self.file.write() = next;
         }
         Ok(())
@@ -304,6 +304,7 @@ mod tests {
 
     fn damage(range: Range<i64>) -> Loss {
         let segment = SegmentLoss {
+            has_read_errors: false,
             series: vec![Fingerprint(u128::MAX)],
             series_before: 100,
             checksums: vec![(range.start, 7)],

@@ -37,7 +37,7 @@ fn losses(file: &Path, encryption: &Encryption) -> anyhow::Result<()> {
     let cause = if former.is_some() { LossCause::RolledBack } else { LossCause::NewDisk };
     let current =
         json!({"noticed": stored.get("noticed").unwrap_or(&json!(0)), "former": former, "disk": [cause]});
-    state_files::store_twice(file, state_files::encode(&current), encryption)
+    state_files::store_twice(file, &current, encryption).map(drop)
 }
 
 #[cfg(test)]

@@ -63,15 +63,15 @@ impl PlacementFile {
 
     /// Removes the placement, so that the node belongs to no cluster.
     pub(super) fn remove(&self) -> anyhow::Result<()> {
-        [LOG, BASE].into_iter().try_for_each(|name| remove(&self.dir.join(name)))
+        remove(&self.dir.join(LOG))?;
+        state_files::remove_both(&self.dir.join(BASE))
     }
 
     /// Writes the whole placement durably.
     pub(crate) fn replace(&mut self, placement: &Placement) -> anyhow::Result<()> {
         self.log = None;
-        let bytes = state_files::encode(placement);
-        let bytes_left = bytes.len().max(LOG_BYTES_MIN);
-        state_files::store_twice(&self.dir.join(BASE), bytes, &self.encryption)?;
+        let bytes_left =
+            state_files::store_twice(&self.dir.join(BASE), placement, &self.encryption)?.max(LOG_BYTES_MIN);
         remove(&self.dir.join(LOG))?;
         self.log = Some(OpenLog { file: None, version: placement.version, bytes_left });
         Ok(())

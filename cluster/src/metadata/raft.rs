@@ -355,6 +355,11 @@ impl RaftGroups {
         self.group(shard.into())?.stored.read().state.shard().cloned()
     }
 
+    /// See [`GroupLog::synced_writes`].
+    pub(crate) fn synced_writes(&self) -> u64 {
+        self.log.synced_writes()
+    }
+
     /// Creates new groups, each with its first voters. One of the voters does this.
     pub(crate) async fn bootstrap(&self, groups: Vec<(GroupId, BTreeSet<Voter>)>) {
         for some in groups.chunks(STARTING_MAX) {

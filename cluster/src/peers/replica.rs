@@ -317,7 +317,16 @@ impl Replica {
             SeriesLimit::Node => {
                 let text = "has reached its limit of in-memory series (--storage.max-series): add nodes or \
                      memory (err-saturn-node-series-limit)";
-                return ("storage.max-series", format!("{} {text}", self.id));
+                return (RejectedNewSeries::NODE_FULL, format!("{} {text}", self.id));
+            }
+            SeriesLimit::Memory => {
+                let text = format!(
+                    "{} has no memory for more series of tenant {tenant} (--memory.max): add nodes or memory, \
+                     or find the label responsible with `saturnctl metrics cardinality` \
+                     (err-saturn-node-series-limit)",
+                    self.id
+                );
+                return (RejectedNewSeries::NODE_FULL, text);
             }
             SeriesLimit::Downsampled => {
                 let text = "the samples fall within a day that is already downsampled, so they may be \

@@ -1,7 +1,7 @@
 //! Atomic, durable replacement and removal of small files in the data directory.
 
 use std::fs;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
@@ -22,13 +22,20 @@ pub fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     write().with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// Removes a file or directory durably, if it exists.
+fn is_empty_dir(path: &Path) -> bool {
+    fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
+}
+
+/// Removes a file or directory durably, if it exists. A mount point is only emptied.
 pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
     if !path.exists() {
         return Ok(());
     }
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    let synced =
-        removed.and_then(|()| path.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all()));
+    let sync = |dir: &Path| fs::File::open(dir)?.sync_all();
+    let synced = match removed {
+        Err(error) if error.kind() == ErrorKind::ResourceBusy && is_empty_dir(path) => sync(path),
+        removed => removed.and_then(|()| path.parent().map_or(Ok(()), sync)),
+    };
     synced.with_context(|| format!("cannot remove {}", path.display()))
 }

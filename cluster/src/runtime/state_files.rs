@@ -1,17 +1,20 @@
 //! JSON files with a checksum, in which a node keeps its own state.
 //!
 //! The checksum is the last field of the object, so earlier releases ignore it. A file without one is accepted. Files
-//! that cannot be recreated have a second copy, `NAME.copy`. Those with data of tenants are encrypted with the data directory.
+//! that cannot be recreated have a second copy, `NAME.copy`, and the time of the write, which tells the newer one.
+//! Those with data of tenants are encrypted with the data directory.
 
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
 use saturn_encryption::Encryption;
-use serde::Serialize;
+use saturn_storage::is_bad_sector;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use crate::runtime::files::replace_file;
+use crate::runtime::files::{remove, replace_file};
 
 const CHECKSUM_FIELD: &[u8] = br#","crc32c":""#;
 /// Length of the last field with the closing brace.
@@ -54,9 +57,11 @@ pub(crate) fn load_optional<T: DeserializeOwned>(file: &Path) -> Option<T> {
     decode(&fs::read(file).ok()?).ok()
 }
 
+/// Returns `None` for a missing file, and no bytes for one that has a bad sector.
 pub(crate) fn read_if_exists(file: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     match fs::read(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if is_bad_sector(&error) => Ok(Some(Vec::new())),
         read => read.map(Some).with_context(|| format!("cannot read {}", file.display())),
     }
 }
@@ -65,41 +70,63 @@ fn copy_of(file: &Path) -> PathBuf {
     file.with_added_extension("copy")
 }
 
-/// Replaces a file and its copy durably.
-pub(crate) fn store_twice(file: &Path, bytes: Vec<u8>, encryption: &Encryption) -> anyhow::Result<()> {
-    let stored = encryption.encode_line(file, bytes)?;
-    replace_file(file, &stored)?;
-    replace_file(&copy_of(file), &stored)
+/// The content of a file that has a copy.
+#[derive(Serialize)]
+struct Stamped<'a, T> {
+    #[serde(flatten)]
+    value: &'a T,
+    written_ns: u64,
 }
 
-/// Reads a file or its copy, and rewrites the other one if it differs. Without the file, its copy is outdated.
+#[derive(Deserialize)]
+struct Stamp {
+    #[serde(default)]
+    written_ns: u64,
+}
+
+/// Replaces a file and its copy durably. Returns the size of each.
+pub(crate) fn store_twice(
+    file: &Path,
+    value: &impl Serialize,
+    encryption: &Encryption,
+) -> anyhow::Result<usize> {
+    let written_ns = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos().try_into().unwrap_or_default();
+    let stored = encryption.encode_line(file, encode(&Stamped { value, written_ns }))?;
+    replace_file(file, &stored)?;
+    replace_file(&copy_of(file), &stored)?;
+    Ok(stored.len())
+}
+
+/// Removes a file and its copy durably.
+pub(crate) fn remove_both(file: &Path) -> anyhow::Result<()> {
+    remove(&copy_of(file)).and_then(|()| remove(file))
+}
+
+/// Reads the newer one of a file and its copy, and rewrites the other one if it differs.
 ///
 /// # Errors
-/// [`DamagedFile`] if neither is intact.
+/// [`DamagedFile`] if one exists, but neither is intact.
 pub(crate) fn load_either<T: DeserializeOwned>(
     file: &Path,
     encryption: &Encryption,
 ) -> anyhow::Result<Option<T>> {
-    let Some(first) = read_if_exists(file)? else { return Ok(None) };
     let copy = copy_of(file);
-    let second = fs::read(&copy).unwrap_or_default();
+    let (first, second) = match (read_if_exists(file)?, read_if_exists(&copy)?) {
+        (None, None) => return Ok(None),
+        (first, second) => (first.unwrap_or_default(), second.unwrap_or_default()),
+    };
+    let written_ns = |bytes| decode_line(file, bytes, encryption).ok().map(|Stamp { written_ns }| written_ns);
 
-    match decode_line(file, &first, encryption) {
-        Ok(value) => {
-            if first != second {
-                rewrite(&copy, &first);
-            }
-            Ok(Some(value))
-        }
-        Err(error) => {
-            let Ok(value) = decode_line(file, &second, encryption) else {
-                return Err(error.context(DamagedFile(file.into())));
-            };
-            tracing::warn!(file = %file.display(), %error, "a file is damaged; using its copy");
-            rewrite(file, &second);
-            Ok(Some(value))
-        }
+    if first != second && written_ns(&second) > written_ns(&first) {
+        tracing::warn!(file = %file.display(), "a file is damaged; using its copy");
+        rewrite(file, &second);
+        return decode_line(file, &second, encryption).context(DamagedFile(file.into())).map(Some);
     }
+    let value = decode_line(file, &first, encryption).context(DamagedFile(file.into()))?;
+    if first != second {
+        rewrite(&copy, &first);
+    }
+    Ok(Some(value))
 }
 
 /// A node must start on a full disk too.
@@ -111,8 +138,6 @@ fn rewrite(file: &Path, bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use serde::Deserialize;
-
     use super::*;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -124,8 +149,8 @@ mod tests {
     fn no_flipped_bit_or_truncation_changes_the_value() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("state.json");
-        let intact = encode(&State { number: 12_345 });
-        store_twice(&file, intact.clone(), &Encryption::default()).unwrap();
+        store_twice(&file, &State { number: 12_345 }, &Encryption::default()).unwrap();
+        let intact = fs::read(&file).unwrap();
 
         let flip = |bit: usize| {
             let mut bytes = intact.clone();
@@ -140,6 +165,25 @@ mod tests {
         fs::write(&file, flip(8 * 11)).unwrap();
         assert_eq!(load_either(&file, &Encryption::default()).unwrap(), Some(State { number: 12_345 }));
         assert_eq!(fs::read(&file).unwrap(), intact);
+    }
+
+    #[test]
+    fn an_older_or_missing_version_of_either_file_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("state.json");
+        let load = || load_either(&file, &Encryption::default()).unwrap();
+        store_twice(&file, &State { number: 1 }, &Encryption::default()).unwrap();
+        let older = fs::read(&file).unwrap();
+        store_twice(&file, &State { number: 2 }, &Encryption::default()).unwrap();
+
+        for path in [&file, &copy_of(&file)] {
+            fs::write(path, &older).unwrap();
+            assert_eq!(load(), Some(State { number: 2 }));
+            fs::remove_file(path).unwrap();
+            assert_eq!(load(), Some(State { number: 2 }));
+        }
+        remove_both(&file).unwrap();
+        assert_eq!(load(), None);
     }
 
     #[test]

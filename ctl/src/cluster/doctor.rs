@@ -75,8 +75,13 @@ pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit>
     if let Ok(archive) = api.report::<ArchiveReport>(archive::STATUS).await {
         findings.extend(archive.nodes.iter().flat_map(archive_findings));
     }
-    // A node that does not serve yet responds with an error, which the findings above explain.
-    findings.extend(missing_findings(&missing::fetch(api).await.unwrap_or_default()));
+    match missing::fetch(api).await {
+        Ok(ranges) => findings.extend(missing_findings(&ranges)),
+        Err(error) => {
+            let detail = format!("cannot tell whether replicas lack samples: {}", error.root_cause());
+            findings.push(finding(Severity::Fail, "cluster", "missing", detail));
+        }
+    }
     if let Ok(regions) = api.report(region::STATUS).await {
         findings.extend(region_findings(&regions));
     }
@@ -90,7 +95,7 @@ fn missing_findings(ranges: &[MissingRangeReport]) -> Vec<Finding> {
     let mut groups: BTreeMap<(&str, MissingState), Vec<&MissingRangeReport>> = BTreeMap::new();
     ranges.iter().for_each(|range| groups.entry((&range.node, range.state)).or_default().push(range));
 
-    let describe = |((node, state), ranges): ((&str, MissingState), Vec<&MissingRangeReport>)| {
+    let describe = |((node, _), ranges): ((&str, MissingState), Vec<&MissingRangeReport>)| {
         let shards: BTreeSet<u16> = ranges.iter().map(|range| range.shard).collect();
         let windows_left = ranges.iter().filter_map(|range| range.windows_left).reduce(|all, one| all + one);
         let detail = format!(
@@ -99,12 +104,7 @@ fn missing_findings(ranges: &[MissingRangeReport]) -> Vec<Finding> {
             ranges[0].cause.replace('_', " "),
             missing::describe_state(&MissingRangeReport { windows_left, ..ranges[0].clone() })
         );
-        finding(
-            if state == MissingState::NoSource { Severity::Fail } else { Severity::Warn },
-            node,
-            "missing",
-            detail,
-        )
+        finding(Severity::Fail, node, "missing", detail)
     };
     groups.into_iter().map(describe).collect()
 }
@@ -316,7 +316,7 @@ fn storage_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
     });
     let damaged = report.storage_damage.iter().map(|damage| {
         format!(
-            "the database is damaged: {damage}. Unless the node restarts by itself, stop it and run `saturn salvage` \
+            "the database is damaged: {damage}. Unless the node heals by itself, stop it and run `saturn salvage` \
              (err-saturn-data-damaged)"
         )
     });
@@ -354,11 +354,11 @@ fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
             "the disk lost data: {} shards are being repaired from the other replicas",
             report.lost_shards
         );
-        add(Severity::Warn, "replica", detail);
+        add(Severity::Fail, "replica", detail);
     }
     if let Some(since) = &report.behind_since {
         add(
-            Severity::Warn,
+            Severity::Fail,
             "replica",
             format!("may be missing writes since {since}; it is catching up from the other replicas"),
         );
@@ -520,7 +520,7 @@ mod tests {
         for part in parts {
             assert!(text.contains(part), "{part} is not in:\n{text}");
         }
-        assert!(text.ends_with("4 failed, 4 warnings.\n"), "{text}");
+        assert!(text.ends_with("5 failed, 3 warnings.\n"), "{text}");
     }
 
     #[test]

@@ -20,6 +20,7 @@ use saturn_formats::decoders::json_lines::{LineError, parse_line};
 use saturn_formats::decoders::{ContentEncoding, Decompressed, IngestFormat, StreamDecompressor};
 use saturn_formats::prometheus::remote_read::TimeSeries;
 use saturn_model::{MemoryReservation, TenantId, format_bytes};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::batch_builder::WriteSummary;
@@ -46,13 +47,17 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// `POST /api/v1/import`
 pub(crate) async fn import(State(ingest): State<Ingest>, request: Request) -> Response {
     let workers = ingest.workers.clone();
+    let (_caller, caller_is_gone) = oneshot::channel::<()>();
     let importing = workers.spawn(async move {
         let (parts, body) = request.into_parts();
         let (limits, request) = (Arc::clone(&ingest.limits), parts.clone());
         let record = |error: &IngestError| error.record(&limits.rejections, &request);
         let mut import = Import::new(ingest, parts).inspect_err(record)?;
 
-        let outcome = import.run(body).await;
+        let outcome = tokio::select! {
+            outcome = import.run(body) => outcome,
+            _ = caller_is_gone => return Err(IngestError::unavailable("client disconnected")),
+        };
         import.invalid.record_request(&limits.rejections, &request);
         if let Err(error) = &outcome
             && !import.has_failed_batch
@@ -138,6 +143,10 @@ impl Import {
         let (mut line, line_memory) = (Vec::new(), self.ingest.memory.empty_reservation());
         while let Some(len) = self.read(&mut body, &mut step).await? {
             for part in step[..len].split_inclusive(|byte| *byte == b'\n') {
+                if line.is_empty() && part.ends_with(b"\n") && part.trim_ascii().is_empty() {
+                    self.lines += 1;
+                    continue;
+                }
                 if line.len() + part.len() > self.line_bytes_max {
                     return Err(self.line_too_long());
                 }

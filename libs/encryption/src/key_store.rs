@@ -14,6 +14,8 @@ use crate::secret_file::Secrets;
 use atomic_write_file::AtomicWriteFile;
 
 const COPIES: [&str; 2] = ["data-key", "data-key.copy"];
+/// `EIO`
+const BAD_SECTOR: i32 = 5;
 const MAGIC: &[u8; 8] = b"SATKEY1\n";
 
 /// Error for a data key that cannot be used.
@@ -82,6 +84,7 @@ impl StoredCopy {
     fn read(path: &Path, masters: &[DataKey]) -> io::Result<Self> {
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Missing),
+            Err(error) if error.raw_os_error() == Some(BAD_SECTOR) => return Ok(Self::Damaged),
             bytes => bytes?,
         };
         let checked =

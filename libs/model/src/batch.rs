@@ -4,6 +4,7 @@
 //! storage appends it unchanged. A batch normally carries no labels: a replica that does not know a
 //! fingerprint requests the labels of only that series (`docs/internals/data-format.md`, "append batch").
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::{
@@ -229,7 +230,8 @@ impl ShardBatch {
     /// The number of samples of the series at these indexes, floats and histograms together.
     pub fn samples_of(&self, series: &[u32]) -> usize {
         let floats = series.iter().filter_map(|index| self.sample_counts.get(*index as usize));
-        let histograms = self.histograms.series.iter().filter(|(index, _)| series.contains(index));
+        let wanted: BTreeSet<&u32> = series.iter().collect();
+        let histograms = self.histograms.series.iter().filter(|(index, _)| wanted.contains(index));
         floats.chain(histograms.map(|(_, count)| count)).map(|count| *count as usize).sum()
     }
 

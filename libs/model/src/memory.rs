@@ -15,6 +15,12 @@ use crate::format_bytes;
 
 /// Low-priority requests may use at most this many quarters of the pool.
 const LOW_PRIORITY_QUARTERS: usize = 3;
+/// A reservation is small up to this size, and up to one part in [`SMALL_PART`] of the pool.
+const SMALL_BYTES_MAX: usize = 1 << 20;
+const SMALL_PART: usize = 64;
+/// Small reservations may exceed the limit by one part in this many, so that the large requests of one tenant
+/// cannot keep out the ordinary ones of others.
+const SMALL_RESERVE_PART: usize = 8;
 
 /// Handle to the memory pool for requests. Clones share the pool.
 #[derive(Clone, Debug)]
@@ -122,7 +128,10 @@ impl MemoryReservation {
     /// [`OutOfMemory`]: the reservation is unchanged.
     pub fn grow(&self, bytes: usize) -> Result<(), OutOfMemory> {
         let (shared, bytes_max) = (&self.memory.shared, self.memory.bytes_max());
-        let within = |reserved: usize| reserved.checked_add(bytes).filter(|reserved| *reserved <= bytes_max);
+        let whole = shared.bytes_max.load(Ordering::Relaxed);
+        let is_small = self.bytes().saturating_add(bytes) <= SMALL_BYTES_MAX.min(whole / SMALL_PART);
+        let limit = if is_small { whole.saturating_add(bytes_max / SMALL_RESERVE_PART) } else { bytes_max };
+        let within = |reserved: usize| reserved.checked_add(bytes).filter(|reserved| *reserved <= limit);
         match shared.reserved.try_update(Ordering::Relaxed, Ordering::Relaxed, within) {
             Ok(_) => {
                 self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -171,8 +180,8 @@ mod tests {
         assert_eq!((query.grow(5), query.bytes()), (Ok(()), 75));
         let body = memory.reserve(25).expect("a quarter is left");
         assert_eq!(
-            memory.reserve(1).map(drop),
-            Err(OutOfMemory { requested: 1, reserved: 100, bytes_max: 100 })
+            memory.reserve(2).map(drop),
+            Err(OutOfMemory { requested: 2, reserved: 100, bytes_max: 100 })
         );
         drop(query);
         assert_eq!((memory.reserved(), memory.rejections()), (25, 2));
@@ -185,6 +194,15 @@ mod tests {
         drop(heir);
         assert!(memory.reserve(20).is_ok());
         assert_eq!(memory.reserved(), 0);
+    }
+
+    #[test]
+    fn small_reservations_fit_beside_large_ones_that_fill_the_pool() {
+        let memory = MemoryPool::new(6400);
+        let _large = memory.reserve(6400).expect("fits");
+        assert!(memory.reserve(101).is_err());
+        let small: Vec<_> = std::iter::from_fn(|| memory.reserve(100).ok()).collect();
+        assert_eq!((small.len(), memory.reserved()), (8, 7200));
     }
 
     #[test]

@@ -208,7 +208,8 @@ fn invalid_configs(admin: &AdminState) -> Vec<String> {
 pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, ApiError> {
     let (engine, cluster) = (admin.state.engine()?, admin.state.cluster()?);
     let health = cluster.health();
-    let storage_damage = engine.database_damage();
+    let unreadable = || engine.has_damaged_segments().then(|| "a table file is unreadable".to_owned());
+    let storage_damage = engine.database_damage().or_else(unreadable);
     let counting = tokio::task::spawn_blocking(move || engine.stats());
     let is_disk_hung = health.disk_problem.is_some();
     let stats = tokio::select! {

@@ -312,7 +312,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         bounds: Bounds { min: 0, max: 1_000_000_000, unit: "series" },
         default: "0",
         help: "Maximum number of in-memory series on this node. At the limit, new series are rejected; \
-               existing series still accept samples. 0: one series per 768 bytes of the node's memory limit.",
+               existing series still accept samples. 0: one series per 768 bytes of the node's memory limit. \
+               In any case, their labels may take a third of that limit.",
     },
     Setting {
         flag: INDEX_CACHE,

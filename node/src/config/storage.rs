@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use saturn_cluster::SecretFile;
-use saturn_storage::EngineOptions;
+use saturn_storage::{EngineOptions, SeriesLoad};
 
 use super::settings::{
     CLUSTER_SHARDS, DELETION_INTERVAL, DURABILITY_INTERVAL, EXEMPLARS_MAX, HEAD_CHECKPOINTS, INDEX_CACHE,
@@ -18,15 +18,19 @@ const MIB: u64 = 1 << 20;
 /// Default memory per series: its labels and postings, its samples until a flush and its cached fingerprint, and
 /// some room for requests.
 pub(super) const SERIES_BYTES: u64 = 768;
+/// The labels and postings of the series may take one part in this many of the memory.
+const LABELS_PART: u64 = 3;
 
 /// The configurable options of the storage engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StorageConfig {
     sync_interval: Duration,
     series_idle: Duration,
-    series_max: u64,
+    /// The limit that the operator has set.
+    series_max: Option<NonZeroU64>,
     memory_bytes_max: Option<u64>,
     index_cache_bytes: usize,
+    shards: usize,
     exemplars_per_shard_max: usize,
     metadata_per_shard_max: usize,
     has_checkpoints: bool,
@@ -46,7 +50,8 @@ impl StorageConfig {
         Ok(Self {
             sync_interval: raw.value(DURABILITY_INTERVAL).duration()?,
             series_idle: raw.value(SERIES_IDLE).duration()?,
-            series_max: series_max(raw, memory_bytes_max)?,
+            series_max: NonZeroU64::new(raw.value(SERIES_MAX).integer()?),
+            shards,
             memory_bytes_max,
             index_cache_bytes: bytes
                 .map_err(|_| index_cache.invalid("a size that fits into the address space"))?,
@@ -74,8 +79,15 @@ impl StorageConfig {
             flush_head_bytes_max: at_most(8, default.flush_head_bytes_max),
             large_head_bytes_max: part(10).map_or(usize::MAX, |tenth| 3 * tenth),
             block_cache_bytes: at_most(16, default.block_cache_bytes).max(part(32).unwrap_or(0)),
-            series_max: self.series_max,
-            index_cache_bytes: self.index_cache_bytes,
+            wal_segment_bytes: part(32).map_or(u64::MAX, |bytes| bytes as u64).min(default.wal_segment_bytes),
+            wal_queue_bytes_max: at_most(64, default.wal_queue_bytes_max),
+            series_max: self.series_max.map_or(u64::MAX, NonZeroU64::get),
+            series_memory: self.memory_bytes_max.map_or(SeriesLoad::UNLIMITED, |bytes| SeriesLoad {
+                series: if self.series_max.is_some() { u64::MAX } else { bytes / SERIES_BYTES },
+                bytes: bytes / LABELS_PART,
+            }),
+            index_cache_bytes: at_most(16, self.index_cache_bytes),
+            exemplar_bytes_per_shard: part(32).map_or(u64::MAX, |bytes| (bytes / self.shards) as u64),
             exemplars_per_shard_max: self.exemplars_per_shard_max,
             metadata_per_shard_max: self.metadata_per_shard_max,
             checkpoint_wal_bytes: default.checkpoint_wal_bytes.filter(|_| self.has_checkpoints),
@@ -93,10 +105,4 @@ pub(super) fn read_key(value: &Value) -> Result<SecretFile, ConfigError> {
             "a file with the encryption secret, but this file {problem} (err-saturn-encryption-key)"
         ))
     })
-}
-
-fn series_max(raw: &RawSettings, memory_bytes_max: Option<u64>) -> Result<u64, ConfigError> {
-    let by_memory = || memory_bytes_max.map_or(u64::MAX, |bytes| bytes / SERIES_BYTES);
-    let set: u64 = raw.value(SERIES_MAX).integer()?;
-    Ok(if set == 0 { by_memory() } else { set })
 }

@@ -15,6 +15,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use saturn_cluster::encode_metric;
 use saturn_model::MemoryPool;
+use saturn_storage::EngineOptions;
 use tikv_jemalloc_ctl::{Access as _, AsName as _, background_thread, epoch, stats};
 
 /// Tenths of the usable memory that requests and the rest of the node share. The remainder is for memory that is
@@ -88,13 +89,23 @@ impl Collector for MemoryMetrics {
 }
 
 /// Exposes the limits that forecasts compare the usage of a node with. Without a limit, the value is infinite.
-pub(crate) fn register_limits(registry: &mut Registry, memory_bytes_max: Option<u64>, series_max: u64) {
+pub(crate) fn register_limits(
+    registry: &mut Registry,
+    memory_bytes_max: Option<u64>,
+    storage: &EngineOptions,
+) {
+    let finite = |limit: u64| Some(limit).filter(|limit| *limit < u64::MAX);
     for (name, help, limit) in [
         ("saturn_node_memory_max_bytes", "Memory that the node may use", memory_bytes_max),
         (
             "saturn_storage_series_max",
             "Limit on the series in memory",
-            Some(series_max).filter(|max| *max < u64::MAX),
+            finite(storage.series_max.min(storage.series_memory.series)),
+        ),
+        (
+            "saturn_storage_series_max_bytes",
+            "Limit on the memory for the labels of the series",
+            finite(storage.series_memory.bytes),
         ),
     ] {
         registry.register(name, help, ConstGauge::new(limit.map_or(f64::INFINITY, |limit| limit as f64)));

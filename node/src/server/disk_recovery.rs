@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process;
 use std::time::Duration;
 
-use saturn_cluster::{Cluster, ClusterTasks, Lifecycle, RestartRequired};
+use saturn_cluster::{Cluster, ClusterTasks, Lifecycle, NeedsSalvage, RestartRequired};
 use saturn_storage::Engine;
 
 use super::Node;
@@ -48,13 +48,17 @@ impl Node {
         self.wait_for_disk().await;
     }
 
+    async fn accepts_writes(&self) -> bool {
+        let data = self.data.clone();
+        matches!(tokio::task::spawn_blocking(move || data.probe()).await, Ok(Ok(())))
+    }
+
     /// Waits until several consecutive durable writes succeed.
     async fn wait_for_disk(&self) {
         let (mut pause, mut good) = (DISK_PROBE_MIN, 0);
         while good < DISK_PROBES {
             tokio::time::sleep(pause).await;
-            let data = self.data.clone();
-            if matches!(tokio::task::spawn_blocking(move || data.probe()).await, Ok(Ok(()))) {
+            if self.accepts_writes().await {
                 (pause, good) = (DISK_PROBE_MIN, good + 1);
             } else {
                 (pause, good) = ((pause * 2).min(DISK_PROBE_MAX), 0);
@@ -72,7 +76,8 @@ impl Node {
     /// Returns the error that ends the node. If the disk is the cause, this waits until the disk works and asks
     /// for a restart instead: a disk may fail again during the restart that followed its recovery.
     pub(super) async fn handle_disk_failure(&self, error: anyhow::Error) -> anyhow::Error {
-        if !is_disk_failure(&error) {
+        // A restart does not help against a bad sector of a disk that works otherwise.
+        if !is_disk_failure(&error) || error.is::<NeedsSalvage>() && self.accepts_writes().await {
             return error;
         }
         let error = format!("{error:#}");

@@ -71,7 +71,7 @@ impl PendingBatch {
         let series: Vec<u32> = over.series.iter().copied().filter(is_own).collect();
         let first = *series.first()?;
 
-        let example = self.batch.labels.iter().find(|(index, _)| series.contains(index));
+        let example = self.batch.labels.iter().find(|(index, _)| *index == first);
         Some(RejectedNewSeries {
             tenant: self.batch.series_tenants.get(first as usize).cloned(),
             series: series.len(),
@@ -276,7 +276,14 @@ impl<P: Peers> Delivery<P> {
     fn report(&self, node: &NodeId, results: Results) {
         let mut by_request: Vec<Vec<BatchResult>> = self.requests.iter().map(|_| Vec::new()).collect();
         for (request, result) in results {
-            if matches!(result.outcome, BatchOutcome::Failed(_)) {
+            let is_missed = match &result.outcome {
+                // The other replicas may have had room.
+                BatchOutcome::Stored { rejected, .. } => {
+                    rejected.iter().any(|rejected| rejected.limit == RejectedNewSeries::NODE_FULL)
+                }
+                outcome => matches!(outcome, BatchOutcome::Failed(_)),
+            };
+            if is_missed {
                 self.core.count_missed(node);
             }
             by_request[request].push(result);

@@ -349,7 +349,7 @@ fn verify_wal(
     report.bytes += bytes;
     let checked = read.and_then(|replayed: ReplayResult| {
         let from = replay_from.unwrap_or(wal::FIRST_LOG_FILE);
-        wal::check_position(&dir.join("position"), &wal_dir, from, &replayed)
+        wal::check_position(wal::saved_position(&dir.join("position")), &wal_dir, from, &replayed)
     });
     checked.or_else(|error| report_corruption(dir, error, report))
 }

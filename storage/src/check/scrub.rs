@@ -5,22 +5,28 @@
 //! `check.rs`, and then reads the WAL as a startup would. Corruption is reported and logged, and
 //! waits for a salvage (`salvage.rs`). Until then, reads of corrupt series fail; all other reads succeed.
 
-use std::io;
 use std::ops::ControlFlow;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::{fs, io};
 
 use crate::check::offline;
 use crate::check::{self, CheckObserver, CheckReport};
 use crate::engine::metrics::gauge;
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::progress_file::ProgressFormat;
 use crate::rocks::Rocks;
 use crate::segments::keys::{Segment, SegmentKey};
 use crate::wal::{self, AppendRecord, ReplaySink};
 
+const SCHEDULE_FILE: &str = "scrubbed";
+/// The end of the last scheduled scrub, in milliseconds since the Unix epoch.
+const SCHEDULE: ProgressFormat<1> = ProgressFormat(b"SATRNSCR");
+/// An overdue scrub leaves a node this much time to catch up.
+const AFTER_START_MIN: Duration = Duration::from_secs(60);
 /// Maximum number of passes over the data if their results differ.
 const ATTEMPTS: u32 = 5;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -72,9 +78,10 @@ pub(crate) fn run_guarded(store: &Store) {
         let Some(interval) = store.options.scrub_interval else {
             return;
         };
-        while !store.maintenance_stop.wait(interval) {
+        let mut pause = first_pause(&store.options.dir, interval);
+        while !store.maintenance_stop.wait(std::mem::replace(&mut pause, interval)) {
             match scrub(store) {
-                Ok(_) => {}
+                Ok(_) => record_schedule(&store.options.dir),
                 Err(StorageError::Closed) => return,
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
@@ -86,6 +93,26 @@ pub(crate) fn run_guarded(store: &Store) {
     if std::panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
         store.wal().fail(io::Error::other("the scrub thread panicked"));
     }
+}
+
+/// The time from a start until the next scrub is due.
+fn first_pause(dir: &Path, interval: Duration) -> Duration {
+    let saved = fs::read(dir.join(SCHEDULE_FILE)).map(|bytes| SCHEDULE.decode(&bytes));
+    let elapsed = match saved {
+        Ok(Some([unix_ms])) => (UNIX_EPOCH + Duration::from_millis(unix_ms)).elapsed().unwrap_or_default(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            record_schedule(dir);
+            Duration::ZERO
+        }
+        Ok(None) | Err(_) => interval,
+    };
+    interval.saturating_sub(elapsed).max(AFTER_START_MIN.min(interval))
+}
+
+/// Records that an interval begins now. If that fails, the next scrub only comes earlier or later.
+fn record_schedule(dir: &Path) {
+    let unix_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or_default();
+    let _ = SCHEDULE.open(&dir.join(SCHEDULE_FILE)).and_then(|file| file.save([unix_ms]));
 }
 
 /// See `Engine::scrub`.

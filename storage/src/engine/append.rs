@@ -24,6 +24,10 @@ const SAMPLES_PER_TURN: usize = 16_384;
 /// Batches share a pass up to this many samples, which bounds the time for which it locks their shards.
 const SAMPLES_PER_PASS: usize = 128;
 
+/// Larger appends are stored in parts of about this size. That bounds the copies for the WAL, and the time for which the
+/// appends of other tenants wait for its queue and for the lock of a shard.
+const PART_BYTES: usize = 2 << 20;
+
 /// The series of one batch that an append did not store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendOutcome {
@@ -37,34 +41,38 @@ pub struct AppendOutcome {
     pub lost: Vec<LostSamples>,
 }
 
+impl AppendOutcome {
+    /// Adds the outcome of the subset of its batch with these indexes.
+    fn add_subset(&mut self, indexes: &[u32], Self { unknown, rejected, lost }: Self) {
+        self.unknown.extend(unknown.into_iter().map(|at| indexes[at as usize]));
+        self.rejected.extend(rejected.into_iter().map(|(at, limit)| (indexes[at as usize], limit)));
+        self.lost.extend(
+            lost.into_iter().map(|lost| LostSamples { series: indexes[lost.series as usize], ..lost }),
+        );
+    }
+}
+
 /// Implements [`crate::Engine::append`].
 pub(super) async fn append(
     store: &Arc<Store>,
     batches: &[Arc<ShardBatch>],
 ) -> Result<Vec<AppendOutcome>, StorageError> {
     store.wal().check()?;
-    store.check_load()?;
     store.check_disk()?;
     let mut bytes = 0;
     for batch in batches {
+        store.check_load_of(&batch.tenant)?;
         validate_batch(batch)?;
         bytes += record_bytes_estimate(batch);
     }
-    let room = store.wal().acquire_permit(bytes).await?;
 
     let mut append = Append::new(store);
-    let mut outcomes = Vec::with_capacity(batches.len());
-    while let rest @ [batch, ..] = &batches[outcomes.len()..] {
-        // A WAL record has one tenant for its new series and exemplars.
-        if batch.is_shared() && !(batch.labels.is_empty() && batch.exemplars.is_empty()) {
-            outcomes.push(append.store_by_tenant(batch).await?);
-        } else {
-            append.store(first_pass(rest), &mut outcomes).await?;
-        }
-        append.yield_if_due().await;
-    }
-    append.record_changes();
-
+    let (outcomes, room) = if bytes <= PART_BYTES {
+        let room = store.wal().acquire_permit(bytes).await?;
+        (append.store_all(batches).await?, room)
+    } else {
+        (append.store_in_parts(batches).await?, store.wal().acquire_permit(0).await?)
+    };
     if let Some(ack) = append.wait_for {
         store.request_flush_if_due();
         store.wal().wait(ack, room).await?;
@@ -115,6 +123,67 @@ impl<'a> Append<'a> {
         }
     }
 
+    async fn store_all(&mut self, batches: &[Arc<ShardBatch>]) -> Result<Vec<AppendOutcome>, StorageError> {
+        let mut outcomes = Vec::with_capacity(batches.len());
+        while let rest @ [batch, ..] = &batches[outcomes.len()..] {
+            // A WAL record has one tenant for its new series and exemplars.
+            if batch.is_shared() && !(batch.labels.is_empty() && batch.exemplars.is_empty()) {
+                outcomes.push(self.store_by_tenant(batch).await?);
+            } else {
+                self.store(first_pass(rest), &mut outcomes).await?;
+            }
+            self.yield_if_due().await;
+        }
+        self.record_changes();
+        Ok(outcomes)
+    }
+
+    async fn store_in_parts(
+        &mut self,
+        batches: &[Arc<ShardBatch>],
+    ) -> Result<Vec<AppendOutcome>, StorageError> {
+        let mut outcomes = Vec::with_capacity(batches.len());
+        while let rest @ [batch, ..] = &batches[outcomes.len()..] {
+            let mut bytes = 0;
+            let fits = |batch: &&Arc<ShardBatch>| {
+                bytes += record_bytes_estimate(batch);
+                bytes <= PART_BYTES
+            };
+            match rest.iter().take_while(fits).count() {
+                0 if batch.series_count() > 1 => outcomes.push(self.store_divided(batch).await?),
+                count => outcomes.extend(self.store_part(&rest[..count.max(1)]).await?),
+            }
+        }
+        Ok(outcomes)
+    }
+
+    async fn store_divided(&mut self, batch: &ShardBatch) -> Result<AppendOutcome, StorageError> {
+        let all = Vec::from_iter((0..).take(batch.series_count()));
+        let parts = record_bytes_estimate(batch).div_ceil(PART_BYTES);
+        let mut metadata = batch.metadata.clone();
+        let mut outcome = AppendOutcome::default();
+        for indexes in all.chunks(all.len().div_ceil(parts)) {
+            let part = ShardBatch { metadata: std::mem::take(&mut metadata), ..batch.subset(indexes) };
+            let stored = self.store_part(&[Arc::new(part)]).await?.pop();
+            outcome.add_subset(indexes, stored.expect("each batch has an outcome"));
+        }
+        Ok(outcome)
+    }
+
+    /// Stores some batches, and waits until their records have left the queue of the WAL.
+    async fn store_part(&mut self, batches: &[Arc<ShardBatch>]) -> Result<Vec<AppendOutcome>, StorageError> {
+        let store = self.store;
+        batches.iter().try_for_each(|batch| store.check_load_of(&batch.tenant))?;
+        let room = store
+            .wal()
+            .acquire_permit(batches.iter().map(|batch| record_bytes_estimate(batch)).sum())
+            .await?;
+        let outcomes = self.store_all(batches).await?;
+        store.request_flush_if_due();
+        store.wal().wait(AckLevel::Written, room).await?;
+        Ok(outcomes)
+    }
+
     async fn yield_if_due(&mut self) {
         if self.samples_in_turn < SAMPLES_PER_TURN {
             return;
@@ -145,12 +214,7 @@ impl<'a> Append<'a> {
 
             let mut stored = Vec::new();
             self.store(&[Arc::new(own)], &mut stored).await?;
-            let AppendOutcome { unknown, rejected, lost } =
-                stored.pop().expect("a pass stores its first batch");
-            outcome.unknown.extend(unknown.into_iter().map(|at| indexes[at as usize]));
-            outcome.rejected.extend(rejected.into_iter().map(|(at, limit)| (indexes[at as usize], limit)));
-            let renumber = |lost: LostSamples| LostSamples { series: indexes[lost.series as usize], ..lost };
-            outcome.lost.extend(lost.into_iter().map(renumber));
+            outcome.add_subset(&indexes, stored.pop().expect("a pass stores its first batch"));
         }
         outcome.unknown.sort_unstable();
         Ok(outcome)
@@ -235,6 +299,7 @@ impl<'a> Append<'a> {
             self.require_durability(batch);
         }
         store.count_append(appended);
+        store.head_pressure.add(&batch.tenant, appended.grown_bytes, store.head_load());
         for (ordinal, conflicts) in &appended.conflicts {
             store.report_conflicts(shard, *ordinal, *conflicts);
         }

@@ -62,6 +62,8 @@ pub(crate) fn run_sweeps_guarded(store: &Store) {
     let run = || {
         while !store.maintenance_stop.wait(store.options.maintenance_interval) {
             store.sweep();
+            // One damaged record of RocksDB's log loses all later ones. After an error, the node reopens its storage.
+            let _ = store.check_disk().and_then(|()| store.rocks.start_flushing_rows());
         }
     };
     if std::panic::catch_unwind(AssertUnwindSafe(run)).is_err() {

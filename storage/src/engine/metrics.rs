@@ -19,7 +19,7 @@ saturn_model::metrics! {
         pub(crate) conflicts: ConflictReporter,
         /// Series sent by fingerprint only that had to be resent with their labels.
         pub(crate) unknown_series: Counter => "saturn_storage_unknown_series",
-        /// New series rejected because of --storage.max-series.
+        /// New series rejected because of --storage.max-series, or for lack of memory.
         pub(crate) rejected_series: Counter => "saturn_storage_refused_series",
         /// Exemplars evicted by newer ones.
         pub(crate) dropped_exemplars: Counter => "saturn_storage_dropped_exemplars",
@@ -27,6 +27,8 @@ saturn_model::metrics! {
         pub(crate) dropped_metadata: Counter => "saturn_storage_dropped_metadata",
         /// Series in memory.
         pub(crate) series: Gauge => "saturn_storage_series",
+        /// Bytes of memory that the labels of the series count against its limit.
+        pub(crate) series_bytes: Gauge => "saturn_storage_series_bytes",
         /// Series with a sample in the last five minutes.
         pub(crate) live_series: Gauge => "saturn_storage_live_series",
         /// Bytes of memory used by the cache of data blocks, indexes and filters.

@@ -11,6 +11,7 @@ use saturn_model::TenantId;
 use crate::engine::clock::StorageClock;
 use crate::engine::durability::Durability;
 use crate::engine::failpoints::FailpointHook;
+use crate::head::table::SeriesLoad;
 use crate::segments::retention::Retention;
 
 /// The default of [`EngineOptions::threads`] on a host with more cores.
@@ -93,6 +94,10 @@ pub struct EngineOptions {
     /// Maximum number of series in memory. Beyond it, new series are rejected; existing series still accept
     /// samples.
     pub series_max: u64,
+    /// The series that fit into memory. At this size, the tenants that have most of them get no new ones.
+    pub series_memory: SeriesLoad,
+    /// The memory for exemplars per shard, in bytes. Metadata gets half as much.
+    pub exemplar_bytes_per_shard: u64,
     /// Maximum number of exemplars per tenant and shard. Zero disables exemplars.
     pub exemplars_per_shard_max: usize,
     /// Maximum number of metrics with metadata per tenant and shard.
@@ -132,6 +137,8 @@ impl EngineOptions {
             index_cache_bytes: 32 << 20,
             series_idle: Duration::from_secs(60 * 60),
             series_max: u64::MAX,
+            series_memory: SeriesLoad::UNLIMITED,
+            exemplar_bytes_per_shard: u64::MAX,
             exemplars_per_shard_max: 2000,
             metadata_per_shard_max: 2000,
             open_files_max: 512,

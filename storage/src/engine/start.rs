@@ -27,6 +27,7 @@ use crate::salvage::loss::Salvage;
 use crate::salvage::startup;
 use crate::segments::flush;
 use crate::segments::keys::{FORMAT_VERSION_ROLLBACK, Segment, TierSegment, Tombstone, Window};
+use crate::wal::log_position::LogPosition;
 use crate::wal::{self, FIRST_LOG_FILE, Wal, WalOptions};
 use progress::{OpenProgress, Phase};
 use replay::{replay, replay_readable};
@@ -37,6 +38,7 @@ pub struct EngineOpener {
     options: EngineOptions,
     metrics: Arc<Metrics>,
     progress: OpenProgress,
+    durable_position: LogPosition,
 }
 
 /// Whether the WAL is known to be damaged.
@@ -62,7 +64,14 @@ impl EngineOpener {
     /// Registers the engine's metrics. Does nothing else.
     pub fn new(options: EngineOptions, registry: &mut Registry) -> Self {
         let metrics = Arc::new(Metrics::new(registry));
-        Self { options, metrics, progress: OpenProgress::default() }
+        Self { options, metrics, progress: OpenProgress::default(), durable_position: LogPosition::default() }
+    }
+
+    /// Makes it damage if the WAL ends before a position that the caller has stored outside of the directory. That reveals a
+    /// directory which is missing or was replaced with an older copy.
+    #[must_use]
+    pub fn expecting(self, durable_position: LogPosition) -> Self {
+        Self { durable_position, ..self }
     }
 
     /// A handle for observing the progress while [`EngineOpener::open`] runs.
@@ -127,6 +136,7 @@ impl EngineOpener {
         clear(&temporary_dir(&options.dir))?;
         progress.enter(Phase::Series, 0);
         let meta = rocks.load_meta()?;
+        rocks.complete_meta_copy(&meta)?;
         if meta.is_outdated() {
             rocks.set_version(FORMAT_VERSION_ROLLBACK)?;
         }
@@ -138,11 +148,12 @@ impl EngineOpener {
         let mut initialised = meta.replay_from.is_some();
         let mut replay_from = meta.replay_from.unwrap_or(FIRST_LOG_FILE);
         let position = store.options.dir.join("position");
+        let durable = wal::saved_position(&position).max(self.durable_position);
         let replayed = if wal_state == WalState::Damaged {
-            replay_readable(&store, &wal_dir, &position, replay_from)?
+            replay_readable(&store, &wal_dir, durable, replay_from)?
         } else {
             let replayed = replay(&store, &wal_dir, &mut initialised, &mut replay_from, progress)?;
-            wal::check_position(&position, &wal_dir, replay_from, &replayed)?;
+            wal::check_position(durable, &wal_dir, replay_from, &replayed)?;
             replayed
         };
         let records = replayed.records;

@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use saturn_model::ShardId;
+use saturn_model::{ShardId, TenantId};
 
 use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
 use crate::engine::change_tracker::ChangeTracker;
 use crate::engine::disk::DiskMonitor;
 use crate::engine::durability::Durability;
+use crate::engine::head_pressure::{HeadLoad, HeadPressure};
 use crate::engine::metrics::{Metrics, gauge};
 use crate::engine::options::{EngineOptions, PerTenant};
 use crate::engine::signals::{FlushSignal, StopSignal};
@@ -29,7 +30,7 @@ use crate::head::lateness::LateRun;
 use crate::head::rejected_series::RejectionTracker;
 use crate::head::series_quota::{BACKFILL_AGE_MS, SeriesLimit, SeriesLimits, SeriesRoom};
 use crate::head::shard::{Shard, ShardAppendResult};
-use crate::head::table::SeriesTables;
+use crate::head::table::{SeriesLoad, SeriesTables};
 use crate::history::known_series::KnownSeriesCache;
 use crate::rocks::{Meta, Rocks};
 use crate::segments::compaction::lock::CompactionLock;
@@ -129,6 +130,7 @@ pub(crate) struct Store {
     head_samples: AtomicI64,
     /// The size of the head in bytes. Signed for the same reason.
     head_bytes: AtomicI64,
+    pub(crate) head_pressure: HeadPressure,
 }
 
 impl Store {
@@ -179,6 +181,7 @@ impl Store {
             scrubbing: Mutex::default(),
             head_samples: AtomicI64::new(0),
             head_bytes: AtomicI64::new(0),
+            head_pressure: HeadPressure::default(),
         }
     }
 
@@ -281,18 +284,32 @@ impl Store {
     /// The quota for the new series of a tenant with these limits. WAL replay ignores this.
     pub(crate) fn series_room(&self, limits: SeriesLimits, now_ms: i64) -> SeriesRoom {
         SeriesRoom {
-            node_series: self.series(),
+            node: SeriesLoad { series: self.series(), bytes: self.tables.bytes() },
             node_series_max: self.options.series_max,
+            memory: self.options.series_memory,
             limits,
             live_from_ms: now_ms.saturating_sub(BACKFILL_AGE_MS),
         }
     }
 
-    /// Fails if the head has reached the size at which appends are rejected.
+    pub(crate) fn head_load(&self) -> HeadLoad {
+        let (options, series) = (&self.options, self.series());
+        HeadLoad {
+            bytes: self.head_bytes(),
+            full: options.full_head_bytes(series),
+            max: options.overload_head_bytes(series),
+        }
+    }
+
+    /// Fails if the head has reached the size at which the appends of some tenant are rejected.
     pub(crate) fn check_load(&self) -> Result<(), StorageError> {
-        let bytes = self.head_bytes();
-        let max = self.options.overload_head_bytes(self.series());
+        let HeadLoad { bytes, max, .. } = self.head_load();
         if bytes >= max { Err(StorageError::Overloaded { bytes, max }) } else { Ok(()) }
+    }
+
+    /// Like [`Store::check_load`], for one tenant.
+    pub(crate) fn check_load_of(&self, tenant: &TenantId) -> Result<(), StorageError> {
+        if self.head_pressure.rejects(tenant, self.head_load()) { self.check_load() } else { Ok(()) }
     }
 
     pub(crate) fn check_disk(&self) -> Result<(), StorageError> {
@@ -304,7 +321,10 @@ impl Store {
         self.metrics.appended_samples.inc_by(appended.new_samples as u64);
         self.metrics.duplicate_samples.inc_by(appended.duplicates as u64);
         self.metrics.unknown_series.inc_by(appended.unknown.len() as u64);
-        let for_memory = appended.rejected.iter().filter(|(_, limit)| *limit == SeriesLimit::Node);
+        let for_memory = appended
+            .rejected
+            .iter()
+            .filter(|(_, limit)| matches!(limit, SeriesLimit::Node | SeriesLimit::Memory));
         self.metrics.rejected_series.inc_by(for_memory.count() as u64);
         self.metrics.series.inc_by(gauge(appended.new_series as u64));
         self.metrics.dropped_exemplars.inc_by(appended.dropped.exemplars);
@@ -335,6 +355,8 @@ impl Store {
         AuxiliaryLimits {
             exemplars: self.options.exemplars_per_shard_max,
             metrics: self.options.metadata_per_shard_max,
+            exemplar_bytes: self.options.exemplar_bytes_per_shard,
+            metadata_bytes: self.options.exemplar_bytes_per_shard / 2,
         }
     }
 
@@ -368,12 +390,14 @@ impl Store {
     pub(crate) fn count_series(&self) {
         let series: u64 = self.shards.read().values().map(|shard| shard.index.read().len()).sum();
         self.metrics.series.set(gauge(series));
+        self.metrics.series_bytes.set(gauge(self.tables.bytes()));
     }
 
     /// Accounts for the head growth that an append or a replayed record caused.
     pub(crate) fn count_replay(&self, appended: &ShardAppendResult) {
         if appended.new_series > 0 {
             self.unsaved_series.fetch_add(appended.new_series as u64, Ordering::Relaxed);
+            self.metrics.series_bytes.set(gauge(self.tables.bytes()));
         }
         self.change_head_samples(appended.grown);
         self.change_head_bytes(appended.grown_bytes);

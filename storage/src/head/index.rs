@@ -236,6 +236,11 @@ impl Index {
         self.tenants.iter().filter(|tenant| !tenant.all().is_empty())
     }
 
+    /// The table of a tenant that has ever had series in any shard.
+    pub(crate) fn table_of(&self, tenant: &TenantId) -> Option<Arc<SeriesTable>> {
+        self.tables.get(tenant)
+    }
+
     pub(crate) fn tenant(&self, tenant: &TenantId) -> Option<&TenantIndex> {
         self.position_of(tenant).map(|position| &self.tenants[position as usize])
     }
@@ -245,7 +250,7 @@ impl Index {
     pub(crate) fn each_pair_of(
         &self,
         series: &RoaringBitmap,
-        mut each: impl FnMut(&TenantId, Option<(&str, &str)>, RoaringBitmap),
+        mut each: impl FnMut(&TenantId, Option<(&Arc<str>, &Arc<str>)>, RoaringBitmap),
     ) {
         for tenant in self.tenants.iter().filter(|tenant| !tenant.all().is_disjoint(series)) {
             let own = tenant.all() & series;

@@ -11,6 +11,11 @@ use saturn_model::{Cardinality, DistinctCounter, LabelCardinality, Labels, Rejec
 const PERIOD: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of metrics, and of label names, that are counted per tenant.
 const NAMES_MAX: usize = 1000;
+/// Once all tenants together have this many names, the limit of each is [`NAMES_MIN`].
+const NODE_NAMES_MAX: usize = 8000;
+const NAMES_MIN: usize = 8;
+/// Longer names are cut off.
+const NAME_BYTES_MAX: usize = 256;
 
 /// Statistics of the recently rejected series of all tenants.
 #[derive(Debug, Default)]
@@ -34,18 +39,24 @@ struct Counts {
 }
 
 impl Counts {
-    fn add(&mut self, labels: &Labels) {
-        observe(&mut self.metrics, labels.metric_name(), Cardinality::pair_hash("", labels.as_encoded()));
+    fn names(&self) -> usize {
+        self.metrics.len() + self.labels.len()
+    }
+
+    fn add(&mut self, labels: &Labels, names_max: usize) {
+        let series = Cardinality::pair_hash("", labels.as_encoded());
+        observe(&mut self.metrics, labels.metric_name(), series, names_max);
         for (name, value) in labels.iter() {
-            observe(&mut self.labels, name, Cardinality::pair_hash(name, value));
+            observe(&mut self.labels, name, Cardinality::pair_hash(name, value), names_max);
         }
     }
 }
 
-fn observe(counts: &mut HashMap<String, DistinctCounter>, name: &str, hash: u64) {
+fn observe(counts: &mut HashMap<String, DistinctCounter>, name: &str, hash: u64, names_max: usize) {
+    let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
     if let Some(known) = counts.get_mut(name) {
         known.observe(hash);
-    } else if counts.len() < NAMES_MAX {
+    } else if counts.len() < names_max {
         counts.entry(name.to_owned()).or_default().observe(hash);
     }
 }
@@ -54,6 +65,8 @@ impl RejectionTracker {
     /// Records rejected series of a tenant.
     pub(crate) fn add<'a>(&self, tenant: &TenantId, series: impl Iterator<Item = &'a Labels>) {
         let mut tenants = self.tenants.lock();
+        let names: usize = tenants.values().flat_map(|of| &of.periods).map(Counts::names).sum();
+        let names_max = if names < NODE_NAMES_MAX { NAMES_MAX } else { NAMES_MIN };
         let new = || TenantRejections { since: Instant::now(), periods: Default::default() };
         let rejections = tenants.entry(tenant.clone()).or_insert_with(new);
         if rejections.since.elapsed() > PERIOD {
@@ -62,7 +75,7 @@ impl RejectionTracker {
             rejections.periods[0] = Counts::default();
         }
         for labels in series {
-            rejections.periods[0].add(labels);
+            rejections.periods[0].add(labels, names_max);
         }
         tenants.retain(|_, of| of.since.elapsed() < 2 * PERIOD);
     }
@@ -99,6 +112,19 @@ impl RejectionTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_tenants_share_a_limit_of_names() {
+        let tracker = RejectionTracker::default();
+        let labels = |n: usize| Labels::from_pairs([("__name__", format!("m{n}").as_str())]).expect("valid");
+        let series: Vec<Labels> = (0..NAMES_MAX).map(labels).collect();
+        let listed = Vec::from_iter((0..10).map(|n| {
+            let tenant = TenantId::new(&format!("t{n}")).expect("valid");
+            tracker.add(&tenant, series.iter());
+            tracker.for_tenant(&tenant, NAMES_MAX).metrics.len()
+        }));
+        assert_eq!(listed[7..], [NAMES_MAX, NAMES_MIN, NAMES_MIN]);
+    }
 
     #[test]
     fn repeatedly_rejected_series_counts_once() {

@@ -10,7 +10,8 @@ use saturn_model::Labels;
 use smart_default::SmartDefault;
 
 use crate::head::index::TenantIndex;
-use crate::head::table::{INSTANCE, host_of};
+use crate::head::memory_quota::MemoryQuota;
+use crate::head::table::{INSTANCE, SeriesLoad, host_of};
 
 /// A series is a backfill while all of its samples are older than this.
 pub(crate) const BACKFILL_AGE_MS: i64 = 3_600_000;
@@ -36,6 +37,8 @@ pub struct SeriesLimits {
 pub enum SeriesLimit {
     /// `EngineOptions::series_max`, for all tenants together.
     Node,
+    /// `EngineOptions::series_memory`, of which the tenant has too much.
+    Memory,
     /// [`SeriesLimits::series`]
     Tenant,
     /// [`SeriesLimits::per_metric`]
@@ -58,9 +61,11 @@ pub(crate) struct UnstoredSeries {
 /// The quota for the new series of an append.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SeriesRoom {
-    /// The number of series in this node's memory, and its maximum.
-    pub(crate) node_series: u64,
+    /// The series in this node's memory.
+    pub(crate) node: SeriesLoad,
     pub(crate) node_series_max: u64,
+    /// The series that fit into it.
+    pub(crate) memory: SeriesLoad,
     pub(crate) limits: SeriesLimits,
     /// A series is a backfill while all of its samples are older than this.
     pub(crate) live_from_ms: i64,
@@ -78,6 +83,7 @@ pub(crate) struct SeriesQuota<'index, 'batch> {
     by_metric: HashMap<&'batch str, Usage>,
     /// New hosts of this batch.
     hosts: HashSet<String>,
+    memory: MemoryQuota<'index, 'batch>,
 }
 
 /// A number of series, and how many of them are backfilled.
@@ -104,8 +110,9 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
         room: SeriesRoom,
         existing: Option<&'index TenantIndex>,
         backfill: &'index RoaringBitmap,
+        memory: MemoryQuota<'index, 'batch>,
     ) -> Self {
-        Self { room, existing, backfill, all: None, by_metric: HashMap::new(), hosts: HashSet::new() }
+        Self { room, existing, backfill, all: None, by_metric: HashMap::new(), hosts: HashSet::new(), memory }
     }
 
     /// Admits a new series, or returns the limit that rejects it. `newest_ms` is the time of its latest sample.
@@ -126,9 +133,13 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
 
         // A client that is merely late adds few such series, and may use the reserve.
         let is_large_backfill = is_backfill && all.backfilled * RESERVE_SHARE > all.series;
-        let reserve = if is_large_backfill { room.node_series_max / RESERVE_SHARE } else { 0 };
-        if room.node_series >= room.node_series_max - reserve {
+        let usable = |max: u64| if is_large_backfill { max - max / RESERVE_SHARE } else { max };
+        if room.node.series >= usable(room.node_series_max) {
             return Err(SeriesLimit::Node);
+        }
+        let SeriesLoad { series, bytes } = room.memory;
+        if self.memory.has_reached(SeriesLoad { series: usable(series), bytes: usable(bytes) }) {
+            return Err(SeriesLimit::Memory);
         }
         if all.against(is_backfill) >= room.limits.series {
             return Err(SeriesLimit::Tenant);
@@ -147,6 +158,7 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
             return Err(SeriesLimit::Metric);
         }
 
+        self.memory.add(labels);
         all.add(is_backfill);
         self.all = Some(all);
         of_metric.add(is_backfill);
@@ -193,7 +205,16 @@ mod tests {
     }
 
     fn room(node_series: u64, limits: SeriesLimits) -> SeriesRoom {
-        SeriesRoom { node_series, node_series_max: 100, limits, live_from_ms: 1000 }
+        let node = SeriesLoad { series: node_series, bytes: 0 };
+        SeriesRoom { node, node_series_max: 100, memory: SeriesLoad::UNLIMITED, limits, live_from_ms: 1000 }
+    }
+
+    fn quota<'index, 'batch>(
+        room: SeriesRoom,
+        existing: Option<&'index TenantIndex>,
+        backfill: &'index RoaringBitmap,
+    ) -> SeriesQuota<'index, 'batch> {
+        SeriesQuota::new(room, existing, backfill, MemoryQuota::new(&room, None, &[]))
     }
 
     #[test]
@@ -210,7 +231,6 @@ mod tests {
             );
         }
         let backfill = RoaringBitmap::new();
-        let quota = |limits| SeriesQuota::new(room(0, limits), index.tenant(&tenant), &backfill);
         let new = [
             labels("a", "one:2", 5),
             labels("a", "two:1", 6),
@@ -218,7 +238,7 @@ mod tests {
             labels("b", "three:1", 8),
         ];
         let taken = |limits: SeriesLimits| {
-            let mut quota = quota(limits);
+            let mut quota = quota(room(0, limits), index.tenant(&tenant), &backfill);
             new.each_ref().map(|labels| quota.admit(labels, None).err())
         };
         let none = SeriesLimits::default();
@@ -230,7 +250,7 @@ mod tests {
         let over = Some(SeriesLimit::Hosts);
         assert_eq!(taken(SeriesLimits { hosts: 2, ..none }), [None, None, None, over]);
         assert_eq!(taken(SeriesLimits { hosts: 1, ..none }), [None, over, over, over]);
-        let mut full = SeriesQuota::new(room(100, none), None, &backfill);
+        let mut full = quota(room(100, none), None, &backfill);
         assert_eq!(full.admit(&new[0], None), Err(SeriesLimit::Node));
     }
 
@@ -238,7 +258,7 @@ mod tests {
     fn a_backfill_leaves_a_reserve_of_the_node() {
         let series = labels("a", "one:1", 0);
         let backfill = RoaringBitmap::new();
-        let mut quota = SeriesQuota::new(room(90, SeriesLimits::default()), None, &backfill);
+        let mut quota = quota(room(90, SeriesLimits::default()), None, &backfill);
 
         assert_eq!(quota.admit(&series, Some(999)), Ok(()));
         assert_eq!(quota.admit(&series, Some(999)), Err(SeriesLimit::Node));

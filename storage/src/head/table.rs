@@ -16,7 +16,7 @@ mod search;
 mod symbols;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -37,6 +37,8 @@ pub(crate) type SeriesByShard = BTreeMap<ShardId, RoaringBitmap>;
 
 /// The number of rows, values or postings that are read per acquisition of the lock.
 const ITEMS_PER_LOCK: usize = if cfg!(test) { 7 } else { 4096 };
+/// The memory of a series besides its label pairs.
+const SERIES_BYTES: u64 = size_of::<Row>() as u64;
 /// Maximum size of the cached matcher results, per tenant.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
@@ -46,6 +48,22 @@ pub(crate) struct SeriesTables {
     tenants: RwLock<foldhash::HashMap<TenantId, Arc<SeriesTable>>>,
     /// Grows before series leave a table, while the index of their shard is locked.
     pub(crate) removals: AtomicU64,
+    /// The sum of the tables' sizes.
+    bytes: Arc<AtomicU64>,
+}
+
+/// A number of series, and the approximate memory that their labels take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeriesLoad {
+    /// The number of series.
+    pub series: u64,
+    /// The size of their labels and postings.
+    pub bytes: u64,
+}
+
+impl SeriesLoad {
+    /// A limit that is never reached.
+    pub const UNLIMITED: Self = Self { series: u64::MAX, bytes: u64::MAX };
 }
 
 impl SeriesTables {
@@ -55,8 +73,9 @@ impl SeriesTables {
     }
 
     pub(crate) fn get_or_create(&self, tenant: &TenantId) -> Arc<SeriesTable> {
+        let new = || Arc::new(SeriesTable::new(Arc::clone(&self.bytes)));
         self.get(tenant)
-            .unwrap_or_else(|| Arc::clone(self.tenants.write().entry(tenant.clone()).or_default()))
+            .unwrap_or_else(|| Arc::clone(self.tenants.write().entry(tenant.clone()).or_insert_with(new)))
     }
 
     fn all(&self) -> Vec<(TenantId, Arc<SeriesTable>)> {
@@ -64,12 +83,8 @@ impl SeriesTables {
     }
 
     /// Approximate memory use in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        let of_table = |table: &SeriesTable| {
-            let state = table.state.read();
-            state.rows.bytes() + state.symbols.bytes()
-        };
-        self.all().iter().map(|(_, table)| of_table(table)).sum()
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -106,6 +121,9 @@ struct State {
     readings: Arc<()>,
     /// Oldest first.
     retired: VecDeque<Retired>,
+    /// The size as last added to `node_bytes`.
+    load: SeriesLoad,
+    node_bytes: Arc<AtomicU64>,
 }
 
 /// The numbers that a removal has freed.
@@ -164,13 +182,32 @@ pub(crate) struct NewSeries<'a> {
     pub(crate) is_backfilled: bool,
 }
 
-impl Default for SeriesTable {
-    fn default() -> Self {
-        Self { state: RwLock::default(), selected: Mutex::new(BoundedCache::new(CACHE_BYTES_MAX)) }
-    }
-}
-
 impl SeriesTable {
+    fn new(node_bytes: Arc<AtomicU64>) -> Self {
+        let state = RwLock::new(State { node_bytes, ..State::default() });
+        Self { state, selected: Mutex::new(BoundedCache::new(CACHE_BYTES_MAX)) }
+    }
+
+    /// The size of the tenant's series in all shards.
+    pub(crate) fn load(&self) -> SeriesLoad {
+        self.state.read().load
+    }
+
+    /// The size that a new series adds. `is_new` says whether a label pair, or a name without a value, does not exist yet.
+    pub(crate) fn cost_of<'a>(
+        labels: &'a Labels,
+        mut is_new: impl FnMut(&'a str, Option<&'a str>) -> bool,
+    ) -> u64 {
+        let of_pair = |(name, value)| symbols::cost_of_pair(name, value, &mut is_new);
+        SERIES_BYTES + labels.iter().map(of_pair).sum::<u64>()
+    }
+
+    /// Whether a series has this label name, and this value if there is one.
+    pub(crate) fn has_label(&self, name: &str, value: Option<&str>) -> bool {
+        let symbols = &self.state.read().symbols;
+        value.map_or_else(|| symbols.name(name).is_some(), |value| symbols.find(name, value).is_some())
+    }
+
     pub(crate) fn reading(self: &Arc<Self>) -> Reading {
         Reading { table: Arc::clone(self), since_removal: Arc::clone(&self.state.read().readings) }
     }
@@ -192,7 +229,7 @@ impl SeriesTable {
                 SeriesKey::new(metric.map_or("", |pair| state.symbols.strings(pair).1), new.fingerprint);
             let slot = state.rows.insert(Row::new(key, shard, new.ordinal), &pairs);
 
-            pairs.iter().for_each(|pair| state.symbols.posting_mut(*pair).insert(slot));
+            pairs.iter().for_each(|pair| state.symbols.add_series(*pair, slot));
             state.shards.entry(shard).or_default().insert(slot);
             state.all.insert(slot);
             if new.is_backfilled {
@@ -203,6 +240,7 @@ impl SeriesTable {
             }
             added(new, slot, metric);
         }
+        state.update_load();
     }
 
     /// Marks series as backfilled, or as live.
@@ -261,6 +299,13 @@ impl SeriesTable {
 }
 
 impl State {
+    fn update_load(&mut self) {
+        let series = self.all.len();
+        let load = SeriesLoad { series, bytes: series * SERIES_BYTES + self.symbols.bytes() };
+        let before = std::mem::replace(&mut self.load, load);
+        self.node_bytes.fetch_add(load.bytes.wrapping_sub(before.bytes), Ordering::Relaxed);
+    }
+
     fn recount_hosts(&mut self, slots: &RoaringBitmap) {
         for slot in slots {
             self.symbols.recount_host(self.rows.pairs(slot), &self.backfilled);
@@ -288,6 +333,7 @@ impl State {
         let readings = Arc::downgrade(&std::mem::take(&mut self.readings));
         self.retired.push_back(Retired { readings, slots, pairs, names });
         self.reclaim();
+        self.update_load();
     }
 
     /// Frees the retired numbers that no reading can have.

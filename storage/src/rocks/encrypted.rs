@@ -20,7 +20,7 @@ use rocksdb::Options;
 use saturn_encryption::{DataKey, Encryption};
 
 use crate::error::StorageError;
-use header::{FileCipher, HEADER_BYTES, Header, read_up_to};
+use header::{FileCipher, HEADER_BYTES, Header, bad_sector_as_damage, read_up_to};
 use log::LogWriter;
 use table::{TableReader, TableWriter};
 
@@ -37,7 +37,9 @@ impl FileKind {
     pub(crate) fn of(path: &Path) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         let is_numbered = name.starts_with(|first: char| first.is_ascii_digit());
-        if name.starts_with("MANIFEST-") || is_numbered && name.ends_with(".log") {
+        if name.starts_with("MANIFEST-") && path.extension().is_none()
+            || is_numbered && name.ends_with(".log")
+        {
             return Some(Self::Log);
         }
         name.ends_with(".sst").then_some(Self::Table)
@@ -161,7 +163,7 @@ impl Reader {
 fn read_from(mut file: &File, offset: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     io::Seek::seek(&mut file, io::SeekFrom::Start(offset))?;
-    io::Read::read_to_end(&mut file, &mut bytes)?;
+    io::Read::read_to_end(&mut file, &mut bytes).map_err(bad_sector_as_damage)?;
     Ok(bytes)
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use saturn_model::ShardId;
 
-use super::{CHECKSUMS, META, ResidentSeries, Rocks};
+use super::{CHECKSUMS, MetaCopy, ResidentSeries, Rocks};
 use crate::error::{FORMAT_VERSION_ERROR, StorageError};
 use crate::segments::keys::{
     FORMAT_VERSION, FORMAT_VERSION_MIN, FORMAT_VERSION_ROLLBACK, META_DELETED, META_NEXT_SEGMENT,
@@ -44,16 +44,16 @@ impl Meta {
 impl Rocks {
     /// Loads all rows of `meta`, and the checksums of the segments.
     pub(crate) fn load_meta(&self) -> Result<Meta, StorageError> {
-        let mut meta = self.load_meta_rows()?;
+        let mut meta = self.load_meta_rows(MetaCopy::First)?;
         self.writes.check(meta.writes).map_err(|reason| self.inconsistent(reason))?;
         self.load_checksums(&mut meta)?;
         Ok(meta)
     }
 
-    pub(super) fn load_meta_rows(&self) -> Result<Meta, StorageError> {
+    pub(super) fn load_meta_rows(&self, copy: MetaCopy) -> Result<Meta, StorageError> {
         let mut meta = Meta { next_segment: 1, ..Meta::default() };
         let mut version = None;
-        let loaded = self.for_each_row(META, |key, value| {
+        let loaded = self.each_meta_row(copy, |key, value| {
             match key {
                 META_VERSION => version = Some(u32::from_le_bytes(value.try_into().ok()?)),
                 META_NEXT_SEGMENT => meta.next_segment = u64::from_le_bytes(value.try_into().ok()?),
@@ -89,7 +89,7 @@ impl Rocks {
     }
 
     pub(super) fn load_checksums(&self, meta: &mut Meta) -> Result<(), StorageError> {
-        self.for_each_row(CHECKSUMS, |key, value| {
+        self.for_each_row(CHECKSUMS, &[META_SEGMENT], |key, value| {
             let at = meta.segments.binary_search_by(|segment| segment.key.to_row_key().as_slice().cmp(key));
             if at.ok().and_then(|at| meta.segments[at].decode_checksums(value)).is_none() {
                 meta.orphaned_checksums.push(key.to_vec());

@@ -2,7 +2,7 @@
 
 use rocksdb::WriteBatch;
 
-use super::{CHECKSUMS, META, Meta, Rocks};
+use super::{CHECKSUMS, Meta, Rocks};
 use crate::error::StorageError;
 use crate::segments::keys::META_VERSION;
 
@@ -17,7 +17,7 @@ impl Rocks {
     /// Records a format version, so that older versions do not read what this one writes.
     pub(crate) fn set_version(&self, version: u32) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_VERSION, version.to_le_bytes());
+        self.put_meta(&mut batch, META_VERSION, version.to_le_bytes());
         self.write_durably(batch)
     }
 }

@@ -142,7 +142,7 @@ impl Rocks {
         &self,
         each: impl FnMut(&[u8], &[u8]) -> Option<()>,
     ) -> Result<(), StorageError> {
-        self.for_each_row(INDEX, each)
+        self.for_each_row(INDEX, &[], each)
     }
 }
 

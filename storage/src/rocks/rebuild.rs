@@ -7,14 +7,16 @@
 //! | a table file with samples | nothing here; the engine then finds its segments unreadable |
 //! | rows of days, or checksums | nothing |
 //! | rows of series | these series |
-//! | the log | the later changes |
+//! | the log | the later changes, at most those of one maintenance interval |
 //! | the manifest | usually nothing (`repair.rs`) |
-//! | rows of `meta` | everything, because a lost tombstone would bring deleted samples back |
+//! | one copy of `meta` | nothing |
+//! | both copies | everything, because a lost tombstone would bring deleted samples back |
 //!
 //! The new database is built in `rebuilt.tmp/`. Renaming that to `rebuilt/` commits it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use roaring::RoaringBitmap;
@@ -23,7 +25,8 @@ use saturn_model::ShardId;
 
 use super::suspects::DAMAGED_FILE;
 use super::{
-    AUXILIARY, CacheHint, INDEX, IndexWrite, META, Meta, ResidentSeries, Rocks, read_options, repair,
+    AUXILIARY, CacheHint, INDEX, IndexWrite, Meta, MetaCopy, ResidentSeries, Rocks, WriteCounter,
+    read_options, repair,
 };
 use crate::engine::options::EngineOptions;
 use crate::error::StorageError;
@@ -46,8 +49,8 @@ pub(crate) fn build(options: &EngineOptions) -> Result<Vec<Loss>, StorageError> 
     let new = Rocks::open(&building.join("rocks"), options)?;
 
     let losses = match read_damaged(options, &building) {
-        Ok(DamagedDatabase { rows, meta, tables, losses }) => {
-            Rebuild { old: rows, new: &new, losses }.run(meta, &tables, &building)?
+        Ok(DamagedDatabase { rows, meta, copy, tables, losses }) => {
+            Rebuild { old: rows, new: &new, losses }.run(meta, copy, &tables, &building)?
         }
         Err(error) if error.is_damage() => {
             new.initialise(wal::first_log_file(&options.dir.join("wal"))?)?;
@@ -66,6 +69,8 @@ pub(crate) fn build(options: &EngineOptions) -> Result<Vec<Loss>, StorageError> 
 struct DamagedDatabase {
     rows: Rocks,
     meta: Meta,
+    /// The source of `meta`.
+    copy: MetaCopy,
     /// The table files with samples.
     tables: Vec<PathBuf>,
     losses: Vec<Loss>,
@@ -73,7 +78,7 @@ struct DamagedDatabase {
 
 fn read_damaged(options: &EngineOptions, building: &Path) -> Result<DamagedDatabase, StorageError> {
     let dir = options.dir.join("rocks");
-    name_manifest(&dir)?;
+    repair::prepare(&dir)?;
     let reason = match Rocks::open_damaged(&dir, &options.encryption) {
         Ok(rows) => match read_with_manifest(rows, &dir)? {
             Some(damaged) => return Ok(damaged),
@@ -84,17 +89,29 @@ fn read_damaged(options: &EngineOptions, building: &Path) -> Result<DamagedDatab
     };
 
     let (rows, tables) = repair::open_without_manifest(&dir, &building.join("repaired"), options)?;
-    let meta = rows.load_meta_rows()?;
+    let (meta, copy) = readable_meta(&rows)?;
     if meta.replay_from.is_none() {
         return Err(rows.inconsistent(reason));
     }
-    let losses = vec![Loss::of_any_time(None, format!("possibly the latest flushes: {reason}"))];
-    Ok(DamagedDatabase { rows, meta, tables, losses })
+    let is_complete = WriteCounter::open_read_only(&dir).confirms(meta.writes);
+    let loss =
+        (!is_complete).then(|| Loss::of_any_time(None, format!("possibly the latest flushes: {reason}")));
+    Ok(DamagedDatabase { rows, meta, copy, tables, losses: Vec::from_iter(loss) })
+}
+
+fn readable_meta(rows: &Rocks) -> Result<(Meta, MetaCopy), StorageError> {
+    match rows.load_meta_rows(MetaCopy::First) {
+        Err(error) if error.is_damage() => match rows.load_meta_rows(MetaCopy::Second) {
+            Ok(meta) if meta.replay_from.is_some() => Ok((meta, MetaCopy::Second)),
+            _ => Err(error),
+        },
+        first => Ok((first?, MetaCopy::First)),
+    }
 }
 
 /// Returns `None` if changes are missing that may be in table files which the manifest does not list.
 fn read_with_manifest(rows: Rocks, dir: &Path) -> Result<Option<DamagedDatabase>, StorageError> {
-    let meta = rows.load_meta_rows()?;
+    let (meta, copy) = readable_meta(&rows)?;
     let lost_changes = rows.writes.check(meta.writes).err();
     let listed = rows.db.live_files().map_or(0, |listed| listed.len());
     if lost_changes.is_some() && listed < repair::files_with(dir, "sst")?.len() {
@@ -103,22 +120,13 @@ fn read_with_manifest(rows: Rocks, dir: &Path) -> Result<Option<DamagedDatabase>
 
     let tables = rows.data_files()?.iter().map(|file| dir.join(&file.name)).collect();
     let losses = Vec::from_iter(lost_changes.map(|reason| Loss::of_any_time(None, reason)));
-    Ok(Some(DamagedDatabase { rows, meta, tables, losses }))
+    Ok(Some(DamagedDatabase { rows, meta, copy, tables, losses }))
 }
 
-/// Rewrites the file that names the manifest, if there is only one that it can name.
-fn name_manifest(dir: &Path) -> Result<(), StorageError> {
-    let entries = fs::read_dir(dir).map_err(|error| StorageError::io("list", dir, error))?;
-    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    let manifests: Vec<String> = names.filter(|name| name.starts_with("MANIFEST-")).collect();
-    let [manifest] = &manifests[..] else { return Ok(()) };
-
-    let current = dir.join("CURRENT");
-    fs::write(&current, format!("{manifest}\n")).map_err(|error| StorageError::io("write", &current, error))
-}
-
-/// Puts the new database in place, and moves the old one to `keep_in`.
+/// Puts the new database in place, and moves the old one to `keep_in`, or beside the new one if that is another volume.
 pub(crate) fn commit(dir: &Path, keep_in: &Path) -> Result<(), StorageError> {
+    let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+    let keep_in = if device(keep_in) == device(dir) { keep_in } else { dir };
     let kept = (0..).map(|number| keep_in.join(format!("rocks.{number}"))).find(|path| !path.exists());
     let kept = kept.expect("a directory has a finite number of entries");
 
@@ -172,14 +180,18 @@ struct Rebuild<'a> {
 }
 
 impl Rebuild<'_> {
-    fn run(mut self, mut meta: Meta, tables: &[PathBuf], building: &Path) -> Result<Vec<Loss>, StorageError> {
+    fn run(
+        mut self,
+        mut meta: Meta,
+        copy: MetaCopy,
+        tables: &[PathBuf],
+        building: &Path,
+    ) -> Result<Vec<Loss>, StorageError> {
         // A segment without checksums only costs time in comparisons.
         let _ = self.old.load_checksums(&mut meta);
 
         self.link_tables(tables, building)?;
-        if !self.copy(META, &[], None)? {
-            return Err(self.old.inconsistent("the list of segments changed while it was read".into()));
-        }
+        self.copy_meta(copy)?;
         if !self.copy(AUXILIARY, &[], None)? {
             tracing::warn!("some exemplars and metric metadata are unreadable");
         }
@@ -207,6 +219,17 @@ impl Rebuild<'_> {
         Ok(())
     }
 
+    fn copy_meta(&self, copy: MetaCopy) -> Result<(), StorageError> {
+        let mut batch = WriteBatch::default();
+        self.old.each_meta_row(copy, |key, value| {
+            if key != META_WRITES {
+                self.new.put_meta(&mut batch, key, value);
+            }
+            Some(())
+        })?;
+        self.write(batch)
+    }
+
     /// Copies the rows of a family from `from` to before `end`, up to the first damage. Returns whether there was none.
     fn copy(&self, family: &str, from: &[u8], end: Option<&[u8]>) -> Result<bool, StorageError> {
         let mut options = read_options();
@@ -219,7 +242,6 @@ impl Rebuild<'_> {
         let mut is_intact = true;
         for row in self.old.db.iterator_cf_opt(self.old.family(family), options, IteratorMode::Start) {
             match row.map_err(|error| self.old.error("read", error)) {
-                Ok((key, _)) if family == META && *key == *META_WRITES => {}
                 Ok((key, value)) => batch.put_cf(self.new.family(family), key, value),
                 Err(error) if error.is_damage() => {
                     is_intact = false;
@@ -269,12 +291,12 @@ impl Rebuild<'_> {
         for tier in tiers {
             let (key, value) =
                 TierSegment { tier: tier.tier, segment: without(&tier.segment, &lost).into() }.to_row();
-            batch.put_cf(self.new.family(META), key, value);
+            self.new.put_meta(&mut batch, key, value);
         }
         if let Some(resident) = resident {
             let (key, value) =
                 ResidentSeries { series: &resident.series - &lost, ..resident.clone() }.to_row();
-            batch.put_cf(self.new.family(META), key, value);
+            self.new.put_meta(&mut batch, key, value);
         }
 
         for (day, ordinals) in days {

@@ -1,13 +1,16 @@
 //! Reads a database whose manifest is damaged, from its table files and its log.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use rocksdb::{Cache, DB};
+use rocksdb::{Cache, DB, Options};
 use saturn_encryption::Encryption;
 
+use super::encrypted::FileKind;
 use super::{Rocks, encrypted, index_options, info_log, read_error};
+use crate::bad_sectors;
 use crate::engine::options::EngineOptions;
 use crate::error::StorageError;
 use crate::salvage::loss::link_or_copy;
@@ -18,10 +21,42 @@ const TAIL_BYTES: usize = 64 << 10;
 const INGESTED: &[u8] = b"external_sst_file";
 
 /// The files in `dir` with an extension.
-pub(super) fn files_with(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, StorageError> {
+pub(crate) fn files_with(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, StorageError> {
     let entries = fs::read_dir(dir).map_err(|error| StorageError::io("list", dir, error))?;
     let paths = entries.flatten().map(|entry| entry.path());
     Ok(paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect())
+}
+
+/// Lets RocksDB read as much as possible of the closed database in `dir`.
+pub(crate) fn prepare(dir: &Path) -> Result<(), StorageError> {
+    let entries = fs::read_dir(dir).map_err(|error| StorageError::io("list", dir, error))?;
+    let files = Vec::from_iter(entries.flatten().map(|entry| entry.path()));
+    let mut manifests = Vec::new();
+    for log in files.iter().filter(|file| FileKind::of(file) == Some(FileKind::Log)) {
+        bad_sectors::replace_if_unreadable(log).map_err(|error| StorageError::io("copy", log, error))?;
+        manifests
+            .extend(log.file_name().and_then(OsStr::to_str).filter(|name| name.starts_with("MANIFEST-")));
+    }
+
+    // `CURRENT` names the manifest.
+    let [manifest] = manifests[..] else { return Ok(()) };
+    let (current, new) = (dir.join("CURRENT"), dir.join("CURRENT.new"));
+    let written = fs::write(&new, format!("{manifest}\n")).and_then(|()| fs::rename(&new, &current));
+    written.map_err(|error| StorageError::io("write", &current, error))
+}
+
+/// Builds a manifest in `scratch` for these files of the database in `damaged`. Tables that are damaged go to `lost/`.
+pub(crate) fn rebuild_manifest(
+    damaged: &Path,
+    files: &[PathBuf],
+    scratch: &Path,
+    options: &Options,
+) -> Result<(), StorageError> {
+    fs::create_dir_all(scratch).map_err(|error| StorageError::io("create", scratch, error))?;
+    for file in files {
+        link_or_copy(file, &scratch.join(file.file_name().unwrap_or_default()))?;
+    }
+    DB::repair(options, scratch).map_err(|error| read_error(damaged, "repair", error))
 }
 
 fn has_samples(table: &Path, encryption: &Encryption) -> Result<bool, StorageError> {
@@ -47,8 +82,6 @@ pub(super) fn open_without_manifest(
     options: &EngineOptions,
 ) -> Result<(Rocks, Vec<PathBuf>), StorageError> {
     let copy = scratch.join("rocks");
-    fs::create_dir_all(&copy).map_err(|error| StorageError::io("create", &copy, error))?;
-
     let mut with_samples = Vec::new();
     let mut with_rows = files_with(damaged, "log")?;
     for table in files_with(damaged, "sst")? {
@@ -58,14 +91,11 @@ pub(super) fn open_without_manifest(
             with_rows.push(table)
         }
     }
-    for file in with_rows {
-        link_or_copy(&file, &copy.join(file.file_name().unwrap_or_default()))?;
-    }
 
     // Only the index needs options of its own, and they suit all rows.
     let mut repair_options = encrypted::apply(&options.encryption, index_options(&Cache::new_lru_cache(0)));
     repair_options.set_info_logger(info_log::logger());
-    DB::repair(&repair_options, &copy).map_err(|error| read_error(damaged, "repair", error))?;
+    rebuild_manifest(damaged, &with_rows, &copy, &repair_options)?;
 
     let set_aside = copy.join("lost");
     if let Some(table) = files_with(&set_aside, "sst").unwrap_or_default().pop() {

@@ -92,6 +92,11 @@ impl WriteCounter {
         Ok(())
     }
 
+    /// Whether there is a saved number, and a database whose last write has number `last` has reached it.
+    pub(super) fn confirms(&self, last: u64) -> bool {
+        (1..=last).contains(&self.saved)
+    }
+
     /// Passes the next number to `write`, and saves it if the write succeeds.
     pub(super) fn with_next_number(
         &self,

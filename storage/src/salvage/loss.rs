@@ -32,6 +32,8 @@ pub struct SegmentLoss {
     pub checksums: Vec<(i64, u64)>,
     /// Whether only downsampled data was left of these series.
     pub was_downsampled: bool,
+    /// Whether the disk has returned errors rather than wrong bytes, so that the series may become readable again.
+    pub has_read_errors: bool,
 }
 
 impl Loss {

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, SeriesColumns};
 
+use crate::bad_sectors;
 use crate::engine::metrics::gauge;
 use crate::engine::store::Store;
 use crate::error::StorageError;
@@ -32,6 +33,8 @@ struct Probe {
     lost: Vec<(Fingerprint, u32)>,
     /// The first error.
     reason: String,
+    /// Whether the disk has returned an error, rather than wrong bytes.
+    has_read_errors: bool,
 }
 
 impl Probe {
@@ -162,7 +165,23 @@ fn recompact_raw_days(store: &Store, shard: &Shard, tier: &TierSegment) -> Resul
     }
 }
 
+/// Reads the series a second time after a write if the disk may only have been unavailable (`bad_sectors.rs`).
 fn probe(
+    store: &Store,
+    rocks: &Rocks,
+    shard: &Shard,
+    segment: &Segment,
+    is_tier: bool,
+) -> Result<Probe, StorageError> {
+    let first = read_series(store, rocks, shard, segment, is_tier)?;
+    if !first.has_read_errors {
+        return Ok(first);
+    }
+    store.rocks.probe_disk()?;
+    read_series(store, rocks, shard, segment, is_tier)
+}
+
+fn read_series(
     store: &Store,
     rocks: &Rocks,
     shard: &Shard,
@@ -171,7 +190,8 @@ fn probe(
 ) -> Result<Probe, StorageError> {
     let series = disk_index::in_key_order(store, shard, &segment.ordinals, CacheHint::ReadOnce)?;
     let nothing = Segment { samples: 0, ordinals: RoaringBitmap::new(), checksums: None, ..segment.clone() };
-    let mut probe = Probe { readable: nothing, lost: Vec::new(), reason: String::new() };
+    let mut probe =
+        Probe { readable: nothing, lost: Vec::new(), reason: String::new(), has_read_errors: false };
 
     let all_time = i64::MIN..=i64::MAX;
     let mask = TombstoneMask::new(&[], segment);
@@ -200,6 +220,7 @@ fn probe(
                 }
             }
             Err(StorageError::Corrupt { reason, .. }) => {
+                probe.has_read_errors |= reason.contains(bad_sectors::ERROR_TEXT);
                 if probe.lost.is_empty() {
                     probe.reason = reason;
                 }
@@ -240,6 +261,7 @@ fn report(
     let lost = SegmentLoss {
         series,
         series_before: segment.ordinals.len(),
+        has_read_errors: probe.has_read_errors,
         checksums: known_checksums(shard, &range),
         was_downsampled: segment.is_downsampled,
     };

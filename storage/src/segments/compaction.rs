@@ -52,7 +52,7 @@ use crate::segments::disk_index;
 use crate::segments::keys::{CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone};
 use crate::segments::late_samples::LateSampleMerger;
 use crate::segments::live::{
-    Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
+    Replacement, SegmentChange, commit_and_apply, prepare_change, remove_obsolete_files,
 };
 use crate::segments::mask::TombstoneMask;
 use crate::segments::page::EncodedValues;
@@ -389,10 +389,7 @@ fn finish(store: &Store, job: &CompactionJob, compacted: Vec<Replacement>) -> Re
         .zip(compacted)
         .map(|(input, compacted)| prepare_change(store, Arc::clone(&input.shard), compacted));
     let changes: Vec<SegmentChange> = changes.collect();
-    commit(store, &changes)?;
-    store.failpoint("merge: committed")?;
-    apply(store, changes);
-    Ok(())
+    Ok(commit_and_apply(store, changes, "merge: committed")?)
 }
 
 /// Caches whether the current metric is named like a counter. The series of one metric are adjacent, so its

@@ -164,26 +164,34 @@ fn each_row(
 
 /// The index writes that must precede making new segments live: they add series to the days on which they are
 /// new.
-pub(crate) fn rows_added(shard: &Shard, written: &[Arc<Segment>]) -> Vec<IndexWrite> {
+pub(crate) fn rows_added(shard: &Shard, written: &[Arc<Segment>]) -> impl Iterator<Item = IndexWrite> {
     let (live, _) = shard.segments_and_tombstones();
     let mut days: BTreeMap<Day, RoaringBitmap> = BTreeMap::new();
     for segment in written.iter().filter(|segment| segment.key.shard == shard.id) {
         *days.entry(Day::of(segment.key.window)).or_default() |= &segment.ordinals;
     }
-    let mut rows = Vec::new();
-    let index = shard.index.read();
-    for (day, mut series) in days {
+    days.into_iter().flat_map(move |(day, mut series)| {
         for segment in live.iter().filter(|segment| Day::of(segment.key.window) == day) {
             series -= &segment.ordinals;
         }
-        index.each_pair_of(&series, |tenant, pair, mut ordinals| {
-            let keys = DayRows::new(day, shard.id, tenant);
-            let key = pair.map_or_else(|| keys.all(), |(name, value)| keys.pair(name, value));
-            ordinals.optimize();
-            rows.push(IndexWrite::Add(key, ordinals));
+        // The keys repeat the text of the labels, so they are built one at a time.
+        let mut pairs = Vec::new();
+        shard.index.read().each_pair_of(&series, |tenant, pair, ordinals| {
+            pairs.push((
+                tenant.clone(),
+                pair.map(|(name, value)| (Arc::clone(name), Arc::clone(value))),
+                ordinals,
+            ));
         });
-    }
-    rows
+        pairs.into_iter().map(move |(tenant, pair, mut ordinals)| {
+            let keys = DayRows::new(day, shard.id, &tenant);
+            ordinals.optimize();
+            IndexWrite::Add(
+                pair.map_or_else(|| keys.all(), |(name, value)| keys.pair(&name, &value)),
+                ordinals,
+            )
+        })
+    })
 }
 
 /// The index deletions for evicted series: the rows of those without samples.

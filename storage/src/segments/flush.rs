@@ -163,7 +163,7 @@ fn write(store: &Store, job: &FlushJob, frozen: &[(Arc<Shard>, FrozenHead)]) -> 
     let mut tables = write_tables(store, frozen, number)?;
     store.failpoint("flush: pages written")?;
     for (shard, _) in frozen {
-        store.rocks.write_index(disk_index::rows_added(shard, &tables.segments).into_iter())?;
+        store.rocks.write_index(disk_index::rows_added(shard, &tables.segments))?;
     }
     store.failpoint("flush: days written")?;
     if !tables.paths.is_empty() {

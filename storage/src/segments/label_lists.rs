@@ -131,22 +131,25 @@ fn update(store: &Store, day: Day, shards: &[ShardDay]) -> Result<bool, StorageE
             }
         }))
     };
+    let bytes_max = PENDING_BYTES_MAX.min(store.options.flush_head_bytes_max / 4);
     let (mut pending, mut bytes) = (BTreeMap::<Vec<u8>, RoaringBitmap>::new(), 0);
     for ShardDay { shard, segments, .. } in &unlisted {
         let series = segments.iter().fold(RoaringBitmap::new(), |all, segment| all | &segment.ordinals);
         let (from, to) = day.range(*shard);
+        let mut written = Ok(());
         store.rocks.each_day_row(None, (&from, &to), |key, ordinals| {
             if !ordinals()?.is_disjoint(&series) {
                 let shards = pending.entry(key[from.len()..].to_vec()).or_default();
                 bytes += if shards.is_empty() { key.len() + ROW_BYTES } else { 0 };
                 shards.insert(shard.0.into());
             }
-            Some(true)
+            if bytes >= bytes_max {
+                written = write(std::mem::take(&mut pending));
+                bytes = 0;
+            }
+            Some(written.is_ok())
         })?;
-        if bytes >= PENDING_BYTES_MAX {
-            write(std::mem::take(&mut pending))?;
-            bytes = 0;
-        }
+        written?;
     }
     write(pending)?;
     let put = |shard: &&ShardDay| {

@@ -99,6 +99,19 @@ pub(crate) fn commit_with(
     store.rocks.replace_segments(removed, (added, tiers_added), obsolete_tombstones, index)
 }
 
+/// Commits changes, passes the failpoint `step`, and applies them. They are applied even if that fails, because the next
+/// commit of a parallel job builds on what is visible.
+pub(crate) fn commit_and_apply(
+    store: &Store,
+    changes: Vec<SegmentChange>,
+    step: &'static str,
+) -> Result<(), StorageError> {
+    commit(store, &changes)?;
+    let passed = store.failpoint(step);
+    apply(store, changes);
+    passed
+}
+
 /// Makes committed changes visible to reads.
 pub(crate) fn apply(store: &Store, changes: Vec<SegmentChange>) {
     let mut obsolete = store.obsolete_segments.lock();

@@ -25,7 +25,7 @@ use crate::segments::days;
 use crate::segments::disk_index;
 use crate::segments::downsampling::DownsampledSamples;
 use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment, Tombstone, Window};
-use crate::segments::live::{Replacement, apply, commit, prepare_change, remove_obsolete_files};
+use crate::segments::live::{Replacement, commit_and_apply, prepare_change, remove_obsolete_files};
 use crate::segments::mask::{TombstoneMask, visible_ordinals};
 use crate::segments::retention::{Retention, RetentionPolicy};
 use crate::segments::retention_classes::RetentionClasses;
@@ -351,8 +351,5 @@ fn finish(store: &Store, job: &TierCompactionJob, compacted: Vec<Vec<Segment>>) 
             prepare_change(store, Arc::clone(&input.shard), replacement)
         })
         .collect();
-    commit(store, &changes)?;
-    store.failpoint("join: committed")?;
-    apply(store, changes);
-    Ok(())
+    commit_and_apply(store, changes, "join: committed")
 }

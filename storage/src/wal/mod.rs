@@ -57,7 +57,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-pub(crate) use position::check_position;
+pub(crate) use position::{check_position, saved_position};
 pub(crate) use record::{AppendPlan, AppendRecord};
 pub(crate) use replay::{ReplayResult, ReplaySink, bytes_from, inspect, replay};
 pub(crate) use salvage::replay_readable;

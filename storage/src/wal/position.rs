@@ -4,9 +4,10 @@
 //! second, after fdatasync returned, and synced only when the WAL is closed: it may lag behind the WAL, but
 //! is never ahead. So a WAL that ends before the position has lost acknowledged data.
 
+use std::fs;
 use std::path::Path;
-use std::{fs, io};
 
+use super::log_position::LogPosition;
 use super::{ReplayResult, log_file_path};
 use crate::error::StorageError;
 use crate::progress_file::ProgressFormat;
@@ -14,30 +15,19 @@ use crate::progress_file::ProgressFormat;
 /// The number of a log file, and the offset before which all of its bytes are durable.
 pub(super) const POSITION: ProgressFormat<2> = ProgressFormat(b"SATRNPOS");
 
-/// Returns an error if the WAL in `dir` ends before the position stored in `path`. WAL files below
-/// `replay_from` are no longer needed.
+/// The position that is stored in `path`. The file is only a safeguard, so a missing or damaged one gives the lowest.
+pub(crate) fn saved_position(path: &Path) -> LogPosition {
+    let saved = fs::read(path).ok().and_then(|bytes| POSITION.decode(&bytes));
+    saved.map(|[log_file, offset]| LogPosition { log_file, offset }).unwrap_or_default()
+}
+
+/// Returns an error if the WAL in `dir` ends before a durable position. WAL files below `replay_from` are no longer needed.
 pub(crate) fn check_position(
-    path: &Path,
+    LogPosition { log_file, offset }: LogPosition,
     dir: &Path,
     replay_from: u64,
     replayed: &ReplayResult,
 ) -> Result<(), StorageError> {
-    let bytes = match fs::read(path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(StorageError::io("read", path, error)),
-    };
-    if bytes.is_empty() {
-        // The log was closed before anything was written to it.
-        return Ok(());
-    }
-    let Some([log_file, offset]) = POSITION.decode(&bytes) else {
-        tracing::warn!(
-            file = %path.display(),
-            "the saved durable position of the WAL is damaged; ignoring it"
-        );
-        return Ok(());
-    };
     let found = replayed.sizes.get(&log_file).copied();
     if log_file < replay_from || found.is_some_and(|found| found >= offset) {
         return Ok(());
@@ -63,7 +53,7 @@ mod tests {
         let path = dir.path().join("position");
         let check = |from, size: u64| {
             let replayed = ReplayResult { sizes: [(7, size)].into(), ..ReplayResult::default() };
-            check_position(&path, dir.path(), from, &replayed)
+            check_position(saved_position(&path), dir.path(), from, &replayed)
         };
         check(1, 10).expect("nothing was noted");
         let file = POSITION.open(&path).expect("opened");
@@ -72,7 +62,7 @@ mod tests {
         check(1, 100).expect("it is all there");
         assert!(matches!(check(1, 99), Err(StorageError::Corrupt { offset: 99, .. })));
         check(8, 99).expect("it was flushed");
-        let missing = check_position(&path, dir.path(), 1, &ReplayResult::default());
+        let missing = check_position(saved_position(&path), dir.path(), 1, &ReplayResult::default());
         assert!(matches!(missing, Err(StorageError::Corrupt { .. })));
     }
 }

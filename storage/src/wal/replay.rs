@@ -16,6 +16,7 @@ use super::record::{
     AppendRecord, FRAME_BYTES, MARK_BYTES, Record, decode, encode_mark, frame_length, unpacked_length,
 };
 use super::{FIRST_LOG_FILE, HEADER_BYTES, Header, list_log_files, log_file_path, sync_dir};
+use crate::bad_sectors::read_error;
 use crate::engine::parallel;
 use crate::error::StorageError;
 use crate::wal::log_position::LogPosition;
@@ -197,7 +198,7 @@ fn read_previous_end(dir: &Path, number: u64) -> Result<Option<usize>, StorageEr
     match read {
         // The missing file is reported when its turn comes.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        read => read.map_err(|e| StorageError::io("read", &path, e))?,
+        read => read.map_err(|e| read_error(&path, e))?,
     };
     let header = Header::decode(&bytes, number);
     Ok(header.map(|header| usize::try_from(header.previous_end).unwrap_or(usize::MAX)))
@@ -226,7 +227,7 @@ fn replay_log_file(
 ) -> Result<(), StorageError> {
     let ReplayFile { dir, encryption, number, position, required, mode } = *log_file;
     let path = log_file_path(dir, number);
-    let mut bytes = fs::read(&path).map_err(|e| StorageError::io("read", &path, e))?;
+    let mut bytes = fs::read(&path).map_err(|e| read_error(&path, e))?;
     let Some(header @ Header { salt, .. }) = Header::decode(&bytes, number) else {
         if position != FilePosition::Last || required || bytes.len() > HEADER_BYTES {
             return Err(corrupt(&path, 0, "the header of the WAL file is damaged"));

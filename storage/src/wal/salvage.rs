@@ -6,38 +6,36 @@ use std::path::Path;
 use saturn_encryption::Encryption;
 
 use super::cipher::WalCipher;
+use super::log_position::LogPosition;
 use super::record::{Record, decode};
 use super::replay::{ReplayResult, ReplaySink, find_mark};
-use super::{HEADER_BYTES, Header, list_log_files, log_file_path, position};
+use super::{HEADER_BYTES, Header, list_log_files, log_file_path};
+use crate::bad_sectors::read_around;
 use crate::error::StorageError;
 
 /// Applies the readable records from file `first` on. `sink` must not fail, and the caller must flush before it
 /// acknowledges a write, because the files stay damaged.
 ///
-/// The result ends no earlier than the position in `position_file`, so that the positions of the WAL keep growing.
+/// The result ends no earlier than `durable`, so that the positions of the WAL keep growing.
 pub(crate) fn replay_readable(
     dir: &Path,
     encryption: &Encryption,
     first: u64,
-    position_file: &Path,
+    durable: LogPosition,
     sink: &mut impl ReplaySink,
 ) -> Result<ReplayResult, StorageError> {
     let mut replayed = ReplayResult::default();
     let numbers = list_log_files(dir).map_err(|error| StorageError::io("list", dir, error))?;
     for number in numbers {
         let path = log_file_path(dir, number);
-        let bytes = fs::read(&path).map_err(|error| StorageError::io("read", &path, error))?;
+        let bytes = read_around(&path).map_err(|error| StorageError::io("read", &path, error))?;
         if number >= first {
             replayed.records += replay_file(&bytes, number, encryption, sink);
         }
         replayed.sizes.insert(number, bytes.len() as u64);
     }
 
-    let saved = fs::read(position_file)
-        .ok()
-        .and_then(|bytes| position::POSITION.decode(&bytes))
-        .map(<(u64, u64)>::from);
-    let (number, offset) = saved.filter(|(number, _)| *number >= first).unwrap_or((first, 0));
+    let LogPosition { log_file: number, offset } = durable.max(LogPosition { log_file: first, offset: 0 });
     let path = log_file_path(dir, number);
     if !path.exists() {
         fs::write(&path, b"").map_err(|error| StorageError::io("create", &path, error))?;

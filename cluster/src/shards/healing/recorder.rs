@@ -7,10 +7,11 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use saturn_model::ShardId;
 use saturn_ring::{Epoch, MissingChange, MissingRange, TimeRanges};
-use saturn_storage::{Engine, Salvage};
+use saturn_storage::{Engine, Loss, Salvage};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::joining::salvage::is_replicated;
 use crate::membership::data_dir::DataDir;
 use crate::metadata::leader_client::LeaderClient;
 use crate::runtime::clock::Clock;
@@ -21,6 +22,8 @@ use crate::shards::healing::state::HealingState;
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Pause after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// After a failed salvage, the next one also waits this many times its duration, to spare the disk.
+const SALVAGE_PAUSE_FACTOR: u32 = 10;
 /// Number of shards that commit concurrently.
 const COMMITS_AT_ONCE: usize = 64;
 /// Timeout for the commits of all shards.
@@ -43,13 +46,18 @@ impl LossRecorder {
     pub(crate) async fn run(self) {
         let losses = &self.state.losses;
         let mut retry_at = Instant::now();
+        let mut salvage_at = Instant::now();
         loop {
             let is_new = losses.affects_all_shards() || losses.additions() > *self.attempted.borrow();
             let is_due = Instant::now() >= retry_at;
 
             let mut outcome = Ok(());
-            if is_due && self.engine.has_damaged_segments() {
+            if is_due && Instant::now() >= salvage_at && self.engine.has_damaged_segments() {
+                let began = Instant::now();
                 outcome = self.salvage().await;
+                if outcome.is_err() {
+                    salvage_at = Instant::now() + began.elapsed() * SALVAGE_PAUSE_FACTOR;
+                }
             }
             if is_new || is_due && losses.has_pending() {
                 outcome = self.commit_pending().await.and(outcome);
@@ -68,8 +76,17 @@ impl LossRecorder {
 
     async fn salvage(&self) -> anyhow::Result<()> {
         let (engine, data) = (self.engine.clone(), self.data.clone());
+        let is_only_copy = !is_replicated(&self.leader_client.placement.load());
         let salvage = move || {
-            let record = &mut |loss| Ok(data.losses.add_damage(loss)?);
+            let record = &mut |loss: Loss| {
+                // The disk may recover, so only an operator gives up the only copy.
+                if is_only_copy && loss.segment.as_ref().is_some_and(|segment| segment.has_read_errors) {
+                    let remedy = data.needs_salvage();
+                    tracing::error!(damage = loss.description, %remedy, "stored samples are unreadable");
+                    return Err(remedy.into());
+                }
+                Ok(data.losses.add_damage(loss)?)
+            };
             engine.salvage_segments(&mut Salvage { keep_in: data.damaged_path(), record })
         };
         Ok(tokio::task::spawn_blocking(salvage).await??)

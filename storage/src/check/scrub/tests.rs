@@ -222,3 +222,22 @@ fn wal_corruption_is_found_while_the_head_has_its_samples() {
     assert!(report.is_clean(), "{report:?}");
     assert_eq!(report.samples, 10);
 }
+
+#[test]
+fn the_schedule_survives_a_restart() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let day = Duration::from_hours(24);
+    let hours_left = || super::first_pause(dir.path(), day).as_secs().div_ceil(3600);
+    let save = |hours_ago| {
+        let time = std::time::UNIX_EPOCH.elapsed().expect("after 1970") - Duration::from_hours(hours_ago);
+        let file = super::SCHEDULE.open(&dir.path().join(super::SCHEDULE_FILE)).expect("opened");
+        file.save([time.as_secs() * 1000]).expect("written");
+    };
+
+    assert_eq!(hours_left(), 24);
+    assert!(dir.path().join(super::SCHEDULE_FILE).exists());
+    save(20);
+    assert_eq!(hours_left(), 4);
+    save(100);
+    assert_eq!(super::first_pause(dir.path(), day), super::AFTER_START_MIN);
+}

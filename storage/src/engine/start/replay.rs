@@ -51,14 +51,14 @@ pub(super) fn replay(
 pub(super) fn replay_readable(
     store: &Store,
     dir: &Path,
-    position_file: &Path,
+    durable: LogPosition,
     first: u64,
 ) -> Result<wal::ReplayResult, StorageError> {
     wal::replay_readable(
         dir,
         &store.options.encryption,
         first,
-        position_file,
+        durable,
         &mut RecordBatch::new(store, Records::WithGaps),
     )
 }

@@ -1,6 +1,7 @@
 //! Appends batches to their shards in one pass. Each step runs for all batches before the next one begins, so the cache
 //! misses of small batches overlap, and their records enter the WAL together.
 
+use std::collections::HashMap;
 use std::ops::Range;
 
 use parking_lot::MutexGuard;
@@ -12,6 +13,7 @@ use crate::codec::Run;
 use crate::error::StorageError;
 use crate::head::downsampling_watermark::DownsamplingWatermark;
 use crate::head::lateness::Lateness;
+use crate::head::memory_quota::MemoryQuota;
 use crate::head::recent_writes::BatchSums;
 use crate::head::series_quota::{SeriesQuota, SeriesRoom, UnstoredSeries};
 use crate::wal::{AppendPlan, Wal};
@@ -93,7 +95,10 @@ pub(crate) fn append_all(
 impl<'a> LockedBatch<'a> {
     fn plan(&self, rules: AppendRules) -> Result<PlannedBatch<'a>, StorageError> {
         let index = self.shard.index.read();
-        let mut quota = SeriesQuota::new(rules.room, index.tenant(&self.batch.tenant), &self.head.backfill);
+        let ShardBatch { tenant, labels, .. } = self.batch;
+        let table = if labels.is_empty() { None } else { index.table_of(tenant) };
+        let memory = MemoryQuota::new(&rules.room, table.as_deref(), labels);
+        let mut quota = SeriesQuota::new(rules.room, index.tenant(tenant), &self.head.backfill, memory);
         let (mut plan, unstored, sums) = self.head.plan(self.batch, &index, &mut quota)?;
         drop(index);
 
@@ -115,18 +120,21 @@ impl<'a> LockedBatch<'a> {
         let batch = self.batch;
         let index = self.shard.index.read();
         let auxiliary = self.shard.auxiliary.lock();
+        let mut labels = HashMap::new();
+        if !batch.exemplars.is_empty() {
+            labels.extend(plan.new_series.iter().map(|(series, labels)| (*series, Some((*labels).clone()))));
+        }
         for (at, exemplar) in batch.exemplars.iter().filter(|_| limits.exemplars > 0) {
             let series = batch.fingerprints[*at as usize];
             if auxiliary.has_exemplar(&batch.tenant, series, exemplar) {
                 continue;
             }
-            let known = self.head.series_refs.get(series.0).and_then(|known| index.get(known.ordinal));
-            let labels = known.map(|known| known.labels()).or_else(|| {
-                let new = plan.new_series.iter().find(|(fingerprint, _)| *fingerprint == series);
-                new.map(|(_, labels)| (*labels).clone())
-            });
-            plan.exemplars.extend(labels.map(|labels| (series, labels, exemplar)));
+            let stored = || Some(index.get(self.head.series_refs.get(series.0)?.ordinal)?.labels());
+            let labels = labels.entry(series).or_insert_with(stored);
+            plan.exemplars.extend(labels.clone().map(|labels| (series, labels, exemplar)));
         }
+        // The WAL repeats the labels wherever the series changes.
+        plan.exemplars.sort_by_key(|(series, ..)| *series);
         let new = batch.metadata.iter().filter(|metadata| !auxiliary.has_metadata(&batch.tenant, metadata));
         plan.metadata.extend(new);
     }

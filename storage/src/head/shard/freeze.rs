@@ -11,8 +11,8 @@ use crate::head::histograms::HistogramBuffers;
 use crate::head::samples::HeadSamples;
 use crate::segments::keys::{Segment, SeriesRow, Span, TierSegment};
 
-/// The number of series rows that are built per acquisition of the index lock.
-const ROWS_PER_LOCK: usize = 1024;
+/// The size of the labels of the series rows that are built per acquisition of the index lock.
+const ROW_BYTES_PER_LOCK: usize = 256 << 10;
 
 /// The data that a flush has set aside from a shard's head.
 #[derive(Debug)]
@@ -89,17 +89,22 @@ impl Shard {
     pub(crate) fn series_rows(&self, series: &RoaringBitmap) -> impl Iterator<Item = SeriesRow> {
         let mut left = series.iter();
         let next = move || {
-            let (some, mut rows) = (left.by_ref().take(ROWS_PER_LOCK).collect::<RoaringBitmap>(), Vec::new());
-            self.index.read().each(&some, |series| {
+            let index = self.index.read();
+            let (mut rows, mut bytes) = (Vec::new(), 0);
+            while bytes < ROW_BYTES_PER_LOCK
+                && let Some(series) = left.find_map(|ordinal| index.get(ordinal))
+            {
+                let labels = series.labels();
+                bytes += labels.as_encoded().len();
                 rows.push(SeriesRow {
                     shard: self.id,
                     ordinal: series.ordinal(),
                     fingerprint: series.fingerprint(),
                     tenant: series.tenant().clone(),
-                    labels: series.labels(),
+                    labels,
                 });
-            });
-            (!some.is_empty()).then_some(rows)
+            }
+            (!rows.is_empty()).then_some(rows)
         };
         std::iter::from_fn(next).flatten()
     }

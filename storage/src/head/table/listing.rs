@@ -153,7 +153,7 @@ impl Reading {
     pub(crate) fn each_pair_of(
         &self,
         slots: impl Iterator<Item = Slot>,
-        mut each: impl FnMut(&str, &str, RoaringBitmap),
+        mut each: impl FnMut(&Arc<str>, &Arc<str>, RoaringBitmap),
     ) {
         let mut pairs: Vec<(PairId, u32)> = Vec::new();
         self.for_each(slots, |state, slot| {
@@ -162,8 +162,12 @@ impl Reading {
         pairs.sort_unstable();
 
         self.for_each(pairs.chunk_by(|a, b| a.0 == b.0), |state, same| {
-            let (name, value) = state.symbols.strings(same[0].0);
-            each(name, value, same.iter().map(|(_, ordinal)| *ordinal).collect());
+            let (pair, _) = same[0];
+            each(
+                &state.symbols.name_of(pair).text,
+                state.symbols.value(pair),
+                same.iter().map(|(_, ordinal)| *ordinal).collect(),
+            );
         });
     }
 

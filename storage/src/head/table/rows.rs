@@ -176,13 +176,6 @@ impl Rows {
         self.pages.resize_with(self.pages.len().max(number + 1), Page::default);
         self.pages[number] = page;
     }
-
-    pub(super) fn bytes(&self) -> usize {
-        let of_page = |page: &Page| {
-            page.rows.capacity() * size_of::<Row>() + page.pairs.capacity() * size_of::<PairId>()
-        };
-        self.pages.iter().map(of_page).sum()
-    }
 }
 
 fn to_u32(count: usize) -> u32 {

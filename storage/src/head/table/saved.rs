@@ -93,6 +93,7 @@ impl SeriesTables {
             vacant -= &state.all;
             state.symbols.finish_loading(&vacant);
             state.rows.free(&vacant);
+            state.update_load();
         }
         Some(())
     }
@@ -116,15 +117,24 @@ impl Reading {
     fn save(&self, tenant: &TenantId, blocks: &mut Blocks<'_>) -> Result<(), StorageError> {
         let names = Vec::from_iter(self.state().symbols.names().map(|name| Arc::clone(&name.text)));
         for name in names {
-            for values in self.batches(&name, "") {
-                let out = blocks.entry(tenant, PAIRS)?;
-                put_string(out, &name);
-                put_varint(out, values.len() as u64);
-                self.for_each(values, |state, (value, pair)| {
-                    put_string(out, &value);
-                    put_varint(out, pair.into());
-                    state.symbols.posting(pair).save(out);
-                });
+            for mut values in self.batches(&name, "") {
+                while !values.is_empty() {
+                    let mut bytes = 0;
+                    let fitting = values.iter().take_while(|(value, _)| {
+                        bytes += value.len();
+                        bytes - value.len() < BLOCK_BYTES
+                    });
+                    let count = fitting.count();
+
+                    let out = blocks.entry(tenant, PAIRS)?;
+                    put_string(out, &name);
+                    put_varint(out, count as u64);
+                    self.for_each(values.drain(..count), |state, (value, pair)| {
+                        put_string(out, &value);
+                        put_varint(out, pair.into());
+                        state.symbols.posting(pair).save(out);
+                    });
+                }
             }
         }
 

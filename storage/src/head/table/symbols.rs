@@ -29,6 +29,43 @@ pub(crate) fn host_of(instance: &str) -> &str {
     }
 }
 
+/// The memory of a pair besides its text: its entry, the counts of its value, and its share of the tree and of the hash table.
+const PAIR_BYTES: usize = size_of::<Pair>() + 72;
+/// The same for a name, with the first node of its tree and its first changes.
+const NAME_BYTES: usize = size_of::<Name>() + 400;
+/// The memory of a pair in the row of a series, and of the series in the pair's posting.
+const USE_BYTES: usize = 6;
+/// Each series counts the text of a pair beyond this length, although it is stored once, because the WAL, the rows on disk and
+/// queries all repeat it.
+const SHARED_BYTES_MAX: usize = 128;
+
+/// The bytes that each series with a pair counts.
+fn use_bytes(name: &str, value: &str) -> u64 {
+    (USE_BYTES + (name.len() + value.len()).saturating_sub(SHARED_BYTES_MAX)) as u64
+}
+
+/// The bytes that a pair counts once. The hosts repeat the values of [`INSTANCE`].
+fn pair_bytes(name: &str, value: &str) -> u64 {
+    (PAIR_BYTES + value.len().min(SHARED_BYTES_MAX) + if name == INSTANCE { value.len() } else { 0 }) as u64
+}
+
+fn name_bytes(name: &str) -> u64 {
+    (NAME_BYTES + name.len()) as u64
+}
+
+/// The bytes that a pair adds for a new series. `is_new` says whether a pair, or a name without a value, does not exist yet.
+pub(super) fn cost_of_pair<'a>(
+    name: &'a str,
+    value: &'a str,
+    mut is_new: impl FnMut(&'a str, Option<&'a str>) -> bool,
+) -> u64 {
+    let mut bytes = use_bytes(name, value);
+    if is_new(name, Some(value)) {
+        bytes += pair_bytes(name, value) + if is_new(name, None) { name_bytes(name) } else { 0 };
+    }
+    bytes
+}
+
 /// The ID of a label pair.
 pub(crate) type PairId = u32;
 /// The ID of a label name.
@@ -49,6 +86,7 @@ pub(super) struct Symbols {
     backfilled_instances: HashSet<PairId>,
     /// Grows with every change of any name's values.
     version: u64,
+    bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -99,8 +137,8 @@ impl Name {
 }
 
 impl Symbols {
-    /// Replaces `pairs`, which are those of the previous series, with those of `labels`. The caller must add a slot to
-    /// the posting of each.
+    /// Replaces `pairs`, which are those of the previous series, with those of `labels`. The caller must
+    /// [add the series](Symbols::add_series) to each.
     pub(super) fn intern(&mut self, labels: &Labels, pairs: &mut Vec<PairId>) {
         let mut count = 0;
         for (name, value) in labels.iter() {
@@ -147,8 +185,10 @@ impl Symbols {
         &self.pairs[pair as usize].posting
     }
 
-    pub(super) fn posting_mut(&mut self, pair: PairId) -> &mut Posting {
-        &mut self.pairs[pair as usize].posting
+    pub(super) fn add_series(&mut self, pair: PairId, slot: u32) {
+        let (name, value) = self.strings(pair);
+        self.bytes += use_bytes(name, value);
+        self.pairs[pair as usize].posting.insert(slot);
     }
 
     /// The one of a series' pairs that has this name.
@@ -197,6 +237,7 @@ impl Symbols {
         if let Some(id) = self.by_name.get(name) {
             return *id;
         }
+        self.bytes += name_bytes(name);
         let text: Arc<str> = name.into();
         let new = Name {
             id: 0,
@@ -226,15 +267,18 @@ impl Symbols {
         id
     }
 
-    /// Enters a pair into the hash table and the hosts.
+    /// Enters a pair into the hash table, the size and the hosts.
     fn register(&mut self, id: PairId) {
-        let Self { pairs, names, by_hash, hosts, .. } = self;
+        let Self { pairs, names, by_hash, hosts, bytes, .. } = self;
         let strings =
             |id: PairId| (&*names[pairs[id as usize].name as usize].text, &*pairs[id as usize].value);
         let hash = |id: &PairId| hash_of(strings(*id).0, strings(*id).1);
         by_hash.insert_unique(hash(&id), id, hash);
-        if let (INSTANCE, instance) = strings(id) {
-            *hosts.entry(host_of(instance).into()).or_default() += 1;
+
+        let (name, value) = strings(id);
+        *bytes += pair_bytes(name, value) + pairs[id as usize].posting.len() * use_bytes(name, value);
+        if name == INSTANCE {
+            *hosts.entry(host_of(value).into()).or_default() += 1;
         }
     }
 
@@ -247,13 +291,16 @@ impl Symbols {
         names: &mut Vec<NameId>,
     ) -> bool {
         let pair = &mut self.pairs[id as usize];
+        let name = &mut self.names[pair.name as usize];
+        let before = pair.posting.len();
         pair.posting.remove(slots);
+        self.bytes -= (before - pair.posting.len()) * use_bytes(&name.text, &pair.value);
         if !pair.posting.is_empty() {
             return false;
         }
 
         self.version += 1;
-        let name = &mut self.names[pair.name as usize];
+        self.bytes -= pair_bytes(&name.text, &pair.value);
         name.change(self.version, id);
         name.values.remove(&pair.value);
         if let Ok(entry) = self.by_hash.find_entry(hash_of(&name.text, &pair.value), |known| *known == id) {
@@ -263,6 +310,7 @@ impl Symbols {
             remove_instance(&mut self.hosts, &pair.value);
         }
         if name.values.is_empty() {
+            self.bytes -= name_bytes(&name.text);
             self.by_name.remove(&name.text);
             names.push(name.id);
         }
@@ -273,6 +321,10 @@ impl Symbols {
     pub(super) fn free(&mut self, pairs: Vec<PairId>, names: Vec<NameId>) {
         pairs.iter().for_each(|pair| self.pairs[*pair as usize] = Pair::default());
         self.free_pairs.extend(pairs);
+        for id in &names {
+            let name = &mut self.names[*id as usize];
+            (name.text, name.changes) = Default::default();
+        }
         self.free_names.extend(names);
     }
 
@@ -303,16 +355,16 @@ impl Symbols {
         for (name, values) in self.names.iter_mut().zip(values) {
             name.values = BTreeMap::from_iter(values);
             if name.values.is_empty() {
+                self.bytes -= name_bytes(&name.text);
                 self.by_name.remove(&name.text);
                 self.free_names.push(name.id);
             }
         }
     }
 
-    /// Approximate memory use in bytes. A pair also has a share of the tree and of the hash table.
-    pub(super) fn bytes(&self) -> usize {
-        let used = self.pairs.iter().filter(|pair| !pair.posting.is_empty());
-        used.map(|pair| size_of::<Pair>() + 56 + pair.value.len() + pair.posting.heap_bytes()).sum()
+    /// Approximate memory use in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
     }
 }
 

@@ -8,6 +8,8 @@ use std::os::unix::fs::FileExt as _;
 
 use saturn_encryption::DataKey;
 
+use crate::bad_sectors::is_bad_sector;
+
 const MAGIC: &[u8; 8] = b"SATRNENC";
 const ID_BYTES: usize = 16;
 pub(super) const HEADER_BYTES: u64 = (MAGIC.len() + ID_BYTES) as u64;
@@ -50,10 +52,14 @@ pub(super) fn read_up_to(file: &File, buffer: &mut [u8], offset: u64) -> io::Res
             Ok(0) => break,
             Ok(read) => done += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+            Err(error) => return Err(bad_sector_as_damage(error)),
         }
     }
     Ok(done)
+}
+
+pub(super) fn bad_sector_as_damage(error: io::Error) -> io::Error {
+    if is_bad_sector(&error) { io::Error::new(io::ErrorKind::InvalidData, error) } else { error }
 }
 
 impl FileCipher {

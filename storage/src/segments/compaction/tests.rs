@@ -24,6 +24,7 @@ use super::*;
 use crate::copy::copy_dir;
 use crate::segments::keys::WINDOW_MS;
 use crate::segments::keys::Window;
+use crate::segments::live;
 use crate::segments::written_windows::BusyWindows;
 use crate::{Engine, EngineOptions, PerTenant, Retention, RetentionPolicy};
 
@@ -587,8 +588,8 @@ fn compaction_tolerates_concurrent_changes() {
         let removed = live.iter().map(|segment| segment.key).collect();
         let gone = prepare_change(engine.store(), shard, Replacement { removed, ..Replacement::default() });
         *number += 1;
-        commit(engine.store(), std::slice::from_ref(&gone)).expect("committed");
-        apply(engine.store(), vec![gone]);
+        live::commit(engine.store(), std::slice::from_ref(&gone)).expect("committed");
+        live::apply(engine.store(), vec![gone]);
     });
     let engine = held.get().expect("open");
     fill(engine);

@@ -83,7 +83,7 @@ fn a_crash_after_any_step_loses_nothing() {
     crash("series written");
     let Tables { paths, segments, .. } = write_tables(store, &taken, 2).expect("written");
     crash("tables written");
-    store.rocks.write_index(disk_index::rows_added(&shard, &segments).into_iter()).expect("written");
+    store.rocks.write_index(disk_index::rows_added(&shard, &segments)).expect("written");
     crash("days written");
     store.rocks.ingest(paths).expect("ingested");
     crash("ingested");
