@@ -11,7 +11,7 @@ if [[ -r $one_authority ]]; then
 fi
 
 # These include the tests of disks and memory, so they get neither of the following savings.
-of_hosts='::exclusive::|^api::(bad_input|expensive_queries)::|^deploy::(packages|install|pods)::|^(faults|agent|archive|members)::(.*::)?system::'
+of_hosts='::exclusive::|^api::(bad_input|expensive_queries)::|^tenants::memory_limit::|^deploy::(packages|install|pods)::|^(faults|agent|archive|members)::(.*::)?system::'
 if [[ $NEXTEST_BINARY_ID == saturn-chaos-tests::it && ! $NEXTEST_TEST_NAME =~ $of_hosts ]]; then
     # A node sums the statistics of jemalloc's arenas ten times a second, and lives too briefly to return memory.
     export MALLOC_CONF=narenas:1,dirty_decay_ms:-1

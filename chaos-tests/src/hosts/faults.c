@@ -11,6 +11,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/uio.h>
@@ -24,6 +25,8 @@ struct faults {
     int64_t sync_errno;
     int64_t sync_ms;
     int64_t hangs;
+    int64_t bad_inode;
+    int64_t bad_offset;
 };
 
 static const struct faults none;
@@ -96,8 +99,24 @@ static int is_data(int fd) {
         if (faults->sync_errno) { errno = (int)faults->sync_errno; return -1; } \
     }
 
-ssize_t pread(int fd, void *bytes, size_t length, off_t at) { REAL(pread); HANG(fd) return real(fd, bytes, length, at); }
-ssize_t pread64(int fd, void *bytes, size_t length, off64_t at) { REAL(pread64); HANG(fd) return real(fd, bytes, length, at); }
+#define SECTOR_BYTES 4096
+
+static int has_bad_sector(int fd) {
+    struct stat file;
+    return faults->bad_inode && !fstat(fd, &file) && (int64_t)file.st_ino == faults->bad_inode && is_data(fd);
+}
+
+// As on a disk, a read ends before the bad sector, and one that begins in it fails.
+#define FAIL_READ(fd, position) \
+    if (has_bad_sector(fd)) { \
+        int64_t before = faults->bad_offset / SECTOR_BYTES * SECTOR_BYTES - (position); \
+        if (before <= 0 && before > -SECTOR_BYTES) { errno = EIO; return -1; } \
+        if (before > 0 && (size_t)before < length) length = (size_t)before; \
+    }
+
+ssize_t read(int fd, void *bytes, size_t length) { REAL(read); FAIL_READ(fd, lseek(fd, 0, SEEK_CUR)) return real(fd, bytes, length); }
+ssize_t pread(int fd, void *bytes, size_t length, off_t at) { REAL(pread); HANG(fd) FAIL_READ(fd, at) return real(fd, bytes, length, at); }
+ssize_t pread64(int fd, void *bytes, size_t length, off64_t at) { REAL(pread64); HANG(fd) FAIL_READ(fd, at) return real(fd, bytes, length, at); }
 ssize_t write(int fd, const void *bytes, size_t length) { REAL(write); FAIL_WRITE(fd) return real(fd, bytes, length); }
 ssize_t writev(int fd, const struct iovec *parts, int count) { REAL(writev); FAIL_WRITE(fd) return real(fd, parts, count); }
 ssize_t pwrite(int fd, const void *bytes, size_t length, off_t at) { REAL(pwrite); FAIL_WRITE(fd) return real(fd, bytes, length, at); }

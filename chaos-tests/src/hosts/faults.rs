@@ -23,6 +23,10 @@ pub struct Faults {
     pub sync_ms: i64,
     /// Whether reads, writes and fsync in the data directory wait until the fault ends.
     pub hangs: bool,
+    /// The inode of a file in the data directory that has an unreadable sector.
+    pub bad_inode: u64,
+    /// An offset within that sector.
+    pub bad_offset: u64,
 }
 
 impl Faults {
@@ -40,7 +44,8 @@ impl Faults {
     fn to_bytes(self) -> Vec<u8> {
         let fields =
             [self.clock_ahead_ms, self.write_errno, self.sync_errno, self.sync_ms, self.hangs.into()];
-        fields.into_iter().flat_map(i64::to_ne_bytes).collect()
+        let sector = [self.bad_inode, self.bad_offset].map(u64::to_ne_bytes);
+        fields.into_iter().map(i64::to_ne_bytes).chain(sector).flatten().collect()
     }
 }
 

@@ -398,6 +398,27 @@ impl Cluster {
         self.nodes[index].logs.iter().map(read).collect()
     }
 
+    /// The log file of a node's latest start.
+    pub fn log_path(&self, index: usize) -> Option<&Path> {
+        self.nodes[index].logs.last().map(PathBuf::as_path)
+    }
+
+    /// Runs `saturn salvage` on the disk of a stopped node, with its faults. Returns the report.
+    pub fn salvage(&self, index: usize) -> Result<String> {
+        let node = &self.nodes[index];
+        let mut command = saturn_command(&self.binaries.saturn);
+        command.arg("salvage").arg("--data-dir").arg(&node.data_dir);
+        if let Some(file) =
+            node.args.iter().find_map(|arg| arg.strip_prefix("--storage.encryption-key-file="))
+        {
+            command.args(["--key-file", file]);
+        }
+        if let (Some(faults), Some(library)) = (&node.faults, &self.fault_library) {
+            faults.apply(library, &node.data_dir, &mut command);
+        }
+        output_of(command)
+    }
+
     /// Runs `saturnctl` against a node; it must succeed. Returns what it printed.
     pub fn saturnctl(&self, index: usize, args: &[&str]) -> Result<String> {
         output_of(self.saturnctl_command(index, args))
@@ -551,12 +572,17 @@ impl Cluster {
     /// Starts a node that must exit by itself with an error. Returns its log.
     pub async fn expect_start_failure(&mut self, index: usize) -> Result<String> {
         self.spawn(index)?;
+        eventually("the node fails", READY_TIMEOUT, async || Ok(self.take_failure(index).transpose())).await?
+    }
+
+    /// Returns the log of a node that has exited with an error, or `None` if it still runs.
+    pub fn take_failure(&mut self, index: usize) -> Result<Option<String>> {
         let process = self.process(index)?;
-        let status = process.wait_end(READY_TIMEOUT).await?;
+        let Some(status) = process.ended()? else { return Ok(None) };
         let text = process.log_text();
         self.nodes[index].process = None;
         ensure!(status.code().is_some_and(|code| code != 0), "it ended with {status}:\n{text}");
-        Ok(text)
+        Ok(Some(text))
     }
 
     /// Starts a node that dies when it first reaches the failpoint `step`, and waits until it can serve or

@@ -191,7 +191,7 @@ pub(crate) struct MemoryLimit(PathBuf);
 impl MemoryLimit {
     /// Creates a group whose processes may use `bytes_max` together. Needs root.
     pub(crate) fn create(bytes_max: u64) -> Result<Self> {
-        let name = format!("saturn-test-{}-{bytes_max}", std::process::id());
+        let name = format!("saturn-test-{}-{}", std::process::id(), fastrand::u32(..));
         let (one, two) = (Path::new("/sys/fs/cgroup/memory"), Path::new("/sys/fs/cgroup"));
         let (group, file) = if one.join("memory.limit_in_bytes").exists() {
             (one.join(name), "memory.limit_in_bytes")

@@ -2,6 +2,7 @@
 
 mod deployment;
 mod encrypted;
+mod matrix;
 mod model;
 mod restores;
 mod segments;

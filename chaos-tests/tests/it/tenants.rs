@@ -7,6 +7,7 @@ pub(crate) mod hostile_input;
 mod labels_and_patterns;
 pub(crate) mod lifecycle;
 pub(crate) mod limits;
+mod memory_limit;
 pub(crate) mod rates;
 mod readers;
 mod recommendations;

@@ -23,6 +23,14 @@ pub(super) struct Deployment {
 impl Deployment {
     /// Starts a cluster. `flags` replace the defaults of these tests.
     pub(super) async fn start(nodes: usize, archive: Option<&Path>, flags: &[&str]) -> Result<Self> {
+        Self::start_with(ClusterOptions { nodes, ..ClusterOptions::default() }, archive, flags).await
+    }
+
+    pub(super) async fn start_with(
+        options: ClusterOptions,
+        archive: Option<&Path>,
+        flags: &[&str],
+    ) -> Result<Self> {
         let defaults = [
             "--web.enable-admin-api",
             "--cluster.shards=2",
@@ -37,11 +45,10 @@ impl Deployment {
 
         let second = Duration::from_secs(1);
         let intervals = vec![("maintenance", 5 * second), ("archive", second), ("archive_scrub", second)];
-        let mut cluster =
-            Cluster::start_with(ClusterOptions { nodes, extra_args, intervals, ..ClusterOptions::default() })
-                .await?;
+        let members = (0..options.nodes).collect();
+        let mut cluster = Cluster::start_with(ClusterOptions { extra_args, intervals, ..options }).await?;
         cluster.tolerate(LogTolerance::Errors);
-        Ok(Self { cluster, members: (0..nodes).collect() })
+        Ok(Self { cluster, members })
     }
 
     pub(super) fn data_dir(&self, node: usize) -> PathBuf {
@@ -160,18 +167,23 @@ impl Deployment {
     }
 
     /// The number of scrubs of each node. Fails if one has a problem.
-    async fn scrubs_if_intact(&self) -> Result<Vec<f64>> {
+    pub(super) async fn scrubs_if_intact(&self) -> Result<Vec<f64>> {
         let missing = self.missing_ranges().await?;
         ensure!(missing.is_empty(), "{missing:?}");
 
         let mut scrubs = Vec::new();
         for node in self.running() {
-            self.endpoint(node).get("/-/ready", &[("recovered", "true")]).await?.check(200, "")?;
+            scrubs.push(self.scrubs(node).await?);
             for name in ["saturn_storage_scrub_damage", "saturn_node_behind"] {
                 ensure!(self.metric(node, name).await? == 0.0, "{name} of {}", self.cluster.nodes()[node].id);
             }
-            scrubs.push(self.metric(node, "saturn_storage_scrub_runs_total").await?);
         }
         Ok(scrubs)
+    }
+
+    /// The number of a node's scrubs since its start. Fails if it is not ready.
+    pub(super) async fn scrubs(&self, node: usize) -> Result<f64> {
+        self.endpoint(node).get("/-/ready", &[("recovered", "true")]).await?.check(200, "")?;
+        self.metric(node, "saturn_storage_scrub_runs_total").await
     }
 }

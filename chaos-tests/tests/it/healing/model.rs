@@ -20,7 +20,7 @@ pub(super) struct Batch {
     is_deleted: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Model {
     batches: Vec<Batch>,
     /// Time between the samples of a series.
@@ -41,6 +41,12 @@ impl Batch {
 
     pub(super) fn selector(&self) -> String {
         format!(r#"sample{{batch="{}"}}"#, self.number)
+    }
+
+    /// Whether a query returns as many samples as were written.
+    pub(super) async fn is_complete(&self, endpoint: &Endpoint) -> Result<bool> {
+        let query = format!("sum(count_over_time({}[10d])) or vector(0)", self.selector());
+        Ok(endpoint.query(&query, now_ms()).await?.single()? == (self.series * self.times.len()).to_string())
     }
 
     pub(super) async fn write(&self, endpoint: &Endpoint) -> Result<()> {

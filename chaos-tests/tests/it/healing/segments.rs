@@ -1,7 +1,6 @@
 //! Tests of damaged segments: their cost, their sources, and what an operator does if there is none.
 
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::damage::{FileKind, files_in, flip_bit};
@@ -152,17 +151,10 @@ async fn a_damaged_database_log_undoes_no_deletion() -> Result<()> {
     deployment.cluster.terminate(0).await?;
 
     logs().try_for_each(|log| flip_bit(&log, 20, 0))?;
-    salvage(&deployment)?;
+    deployment.cluster.salvage(0)?;
     deployment.cluster.restart(0).await?;
     deployment.check(&model).await?;
     deployment.cluster.finish().await
-}
-
-fn salvage(deployment: &Deployment) -> Result<String> {
-    let mut command = Command::new(&deployment.cluster.binaries().saturn);
-    let output = command.arg("salvage").arg("--data-dir").arg(deployment.data_dir(0)).output()?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stdout)?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -181,9 +173,9 @@ async fn a_standalone_node_is_salvaged_by_its_operator() -> Result<()> {
     let log = deployment.cluster.expect_start_failure(0).await?;
     ensure!(log.contains("saturn salvage --data-dir"), "{log}");
 
-    let report = salvage(&deployment)?;
+    let report = deployment.cluster.salvage(0)?;
     ensure!(report.contains("LOST: samples") && report.contains("The damaged files are kept in"), "{report}");
-    ensure!(salvage(&deployment)?.contains("is intact"));
+    ensure!(deployment.cluster.salvage(0)?.contains("is intact"));
 
     deployment.cluster.restart(0).await?;
     ensure!(deployment.check(&model).await?.is_some(), "the loss causes no warning");

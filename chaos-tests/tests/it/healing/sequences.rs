@@ -309,7 +309,7 @@ async fn run_seed(seed: u64) -> Result<()> {
     sequence.deployment.cluster.finish().await
 }
 
-fn setting(name: &str, default: u64) -> Result<u64> {
+pub(super) fn setting(name: &str, default: u64) -> Result<u64> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().context(name.to_owned()))
 }
 

@@ -211,7 +211,7 @@ async fn walk(endpoint: &Endpoint, pid: u32, inputs: &[Input]) -> Result<Vec<Str
 }
 
 /// Writes and reads samples and alerts until `is_done`. Returns the number of rounds.
-async fn neighbour(endpoint: &Endpoint, is_done: &AtomicBool) -> Result<u32> {
+pub(super) async fn neighbour(endpoint: &Endpoint, is_done: &AtomicBool) -> Result<u32> {
     let mut round = 0;
     let mut slowest = Duration::ZERO;
     while !is_done.load(Ordering::Relaxed) {
