@@ -8,7 +8,10 @@ use crate::engine::fair_limit;
 use crate::head::series_quota::SeriesRoom;
 use crate::head::table::{SeriesLoad, SeriesTable};
 
-/// The load of a node and of one tenant, with the series that a batch has added so far.
+/// The tenants that fill the last one of this many parts of a limit count as the cause, however large the others are.
+const PARTS: u64 = 4;
+
+/// The load of a node and the growth of one tenant, with the series that a batch has added so far.
 pub(crate) struct MemoryQuota<'index, 'batch> {
     node: SeriesLoad,
     own: SeriesLoad,
@@ -26,15 +29,18 @@ impl<'index, 'batch> MemoryQuota<'index, 'batch> {
     ) -> Self {
         let most: u64 = labels.iter().map(|(_, labels)| SeriesTable::cost_of(labels, |_, _| true)).sum();
         let is_near = room.node.bytes + most >= room.memory.bytes / 2;
-        let own = table.map(SeriesTable::load).unwrap_or_default();
+        let is_calm = |used: u64, max: u64| used < max - max / PARTS;
+        let restart =
+            is_calm(room.node.series, room.memory.series) && is_calm(room.node.bytes, room.memory.bytes);
+        let own = table.map(|table| table.growth(restart)).unwrap_or_default();
         Self { node: room.node, own, table, pairs: is_near.then(HashSet::new) }
     }
 
     /// Whether the tenant must get no new series under a limit.
     pub(crate) fn has_reached(&self, max: SeriesLoad) -> bool {
         let Self { node, own, .. } = self;
-        fair_limit::is_reached(own.series, node.series, max.series)
-            || fair_limit::is_reached(own.bytes, node.bytes, max.bytes)
+        fair_limit::is_reached(own.series * PARTS, node.series, max.series)
+            || fair_limit::is_reached(own.bytes * PARTS, node.bytes, max.bytes)
     }
 
     pub(crate) fn add(&mut self, labels: &'batch Labels) {

@@ -92,6 +92,8 @@ impl SeriesTables {
 #[derive(Debug)]
 pub(crate) struct SeriesTable {
     state: RwLock<State>,
+    /// The load from which [`SeriesTable::growth`] counts.
+    baseline: Mutex<Option<SeriesLoad>>,
     /// The pairs that each regular expression selects.
     selected: Mutex<BoundedCache<MatcherKey, SelectedPairs>>,
 }
@@ -185,12 +187,17 @@ pub(crate) struct NewSeries<'a> {
 impl SeriesTable {
     fn new(node_bytes: Arc<AtomicU64>) -> Self {
         let state = RwLock::new(State { node_bytes, ..State::default() });
-        Self { state, selected: Mutex::new(BoundedCache::new(CACHE_BYTES_MAX)) }
+        Self { state, baseline: Mutex::default(), selected: Mutex::new(BoundedCache::new(CACHE_BYTES_MAX)) }
     }
 
-    /// The size of the tenant's series in all shards.
-    pub(crate) fn load(&self) -> SeriesLoad {
-        self.state.read().load
+    /// What the tenant's series in all shards have grown by since the first call, or since the last one with `restart`.
+    pub(crate) fn growth(&self, restart: bool) -> SeriesLoad {
+        let now = self.state.read().load;
+        let mut baseline = self.baseline.lock();
+        let base = baseline.filter(|_| !restart).unwrap_or(now);
+        let base = SeriesLoad { series: base.series.min(now.series), bytes: base.bytes.min(now.bytes) };
+        *baseline = Some(base);
+        SeriesLoad { series: now.series - base.series, bytes: now.bytes - base.bytes }
     }
 
     /// The size that a new series adds. `is_new` says whether a label pair, or a name without a value, does not exist yet.

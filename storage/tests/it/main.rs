@@ -11,6 +11,7 @@ mod engine_api;
 mod history;
 mod label_lists;
 mod many_series;
+mod memory;
 mod passes;
 mod shard_hashes;
 mod shared_batches;
