@@ -144,7 +144,7 @@ impl Deployment {
         loop {
             let problem = match self.check(model).await? {
                 Some(incomplete) => Err(anyhow::Error::msg(incomplete)),
-                None => self.scrubs_if_intact().await,
+                None => self.scrubs_if_intact(&self.running()).await,
             };
             match problem {
                 // The first scrub may have begun before the damage.
@@ -166,13 +166,13 @@ impl Deployment {
         self.cluster.check_logs()
     }
 
-    /// The number of scrubs of each node. Fails if one has a problem.
-    pub(super) async fn scrubs_if_intact(&self) -> Result<Vec<f64>> {
+    /// The number of scrubs of each of these nodes. Fails if one has a problem.
+    pub(super) async fn scrubs_if_intact(&self, nodes: &[usize]) -> Result<Vec<f64>> {
         let missing = self.missing_ranges().await?;
         ensure!(missing.is_empty(), "{missing:?}");
 
         let mut scrubs = Vec::new();
-        for node in self.running() {
+        for &node in nodes {
             scrubs.push(self.scrubs(node).await?);
             for name in ["saturn_storage_scrub_damage", "saturn_node_behind"] {
                 ensure!(self.metric(node, name).await? == 0.0, "{name} of {}", self.cluster.nodes()[node].id);

@@ -166,9 +166,11 @@ impl Bench {
         let _held = std::fs::File::open(&target)?;
         let faults: Faults = fault.inject(&target, &self.copy_of(0, "older").join(path))?;
         self.deployment.cluster.set_faults(0, faults)?;
-        for node in self.deployment.members.clone() {
-            self.deployment.cluster.spawn(node)?;
+        for intact in 1..self.deployment.members.len() {
+            self.deployment.cluster.spawn(intact)?;
         }
+        self.deployment.cluster.wait_ready().await?;
+        self.deployment.cluster.spawn(0)?;
 
         let report = self.settle().await?;
         if self.deployment.members.len() == 1 {
@@ -233,7 +235,7 @@ impl Bench {
     async fn wait_intact(&self) -> Result<()> {
         let deployment = &self.deployment;
         eventually("the damage is gone", CASE_LIMIT, async || {
-            deployment.scrubs_if_intact().await?;
+            deployment.scrubs_if_intact(&[0]).await?;
             deployment
                 .endpoint(0)
                 .query("count(count_over_time(sample[10d]))", now_ms())

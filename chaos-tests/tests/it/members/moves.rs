@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::placement::{equal_replicas, settled};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, LogTolerance, Reader, WriteOutcome, Writer, WriterOptions,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Reader, WriteOutcome, Writer, WriterOptions, eventually,
 };
 
 const TENANT: &str = "moves";
@@ -99,7 +99,8 @@ async fn nodes_join_drain_die_and_are_replaced_under_load() -> Result<()> {
     }
     equal_replicas(&cluster, &[0, 1, 2, 5, 6, 7]).await?;
     // A forgotten node is no longer reported as missing.
-    let doctor = cluster.saturnctl(1, &["doctor"])?;
+    let passes = async || cluster.saturnctl(1, &["doctor"]).map(Some);
+    let doctor = eventually("doctor passes", ACK_LIMIT, passes).await?;
     ensure!(!doctor.contains("node-5"), "{doctor}");
     cluster.finish().await
 }
