@@ -19,9 +19,9 @@ use saturn_ring::{Generation, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::membership::data_key;
 use crate::membership::losses::{self, LocalLosses};
 use crate::membership::placement_file::{self, PlacementFile};
-use crate::membership::{data_key, progress};
 use crate::runtime::files::{remove, replace_file};
 use crate::runtime::state_files;
 
@@ -31,6 +31,7 @@ const FORMAT: u32 = 1;
 const FORMAT_ENCRYPTED: u32 = 2;
 /// Exists from the moment a node learns that it was removed until it has started as a new node.
 const REMOVAL_FILE: &str = "removal.json";
+pub(super) const PROGRESS_FILE: &str = "progress.json";
 /// The files that belong to one membership. The audit log is not among them.
 const MEMBER_FILES: [&str; 16] = [
     "storage",
@@ -44,7 +45,7 @@ const MEMBER_FILES: [&str; 16] = [
     "positions.json",
     "unverified.json",
     "recovery.json",
-    progress::FILE,
+    PROGRESS_FILE,
     "placement.json.copy",
     "losses.json.copy",
     "node.json.copy",

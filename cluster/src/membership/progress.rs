@@ -10,12 +10,11 @@ use saturn_ring::{ClusterId, Generation, NodeId, Placement};
 use saturn_storage::{Engine, LogPosition};
 use serde::{Deserialize, Serialize};
 
-use crate::membership::data_dir::DataDir;
+use crate::membership::data_dir::{DataDir, PROGRESS_FILE};
 use crate::metadata::leader_client::LeaderClient;
 use crate::runtime::files::replace_file;
 use crate::runtime::state_files;
 
-pub(super) const FILE: &str = "progress.json";
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -31,7 +30,7 @@ pub(super) struct Progress {
 impl DataDir {
     /// Returns `None` unless this generation has served as a member.
     pub(super) fn progress(&self) -> Option<Progress> {
-        state_files::load_optional(&self.path().join(FILE))
+        state_files::load_optional(&self.path().join(PROGRESS_FILE))
             .filter(|saved: &Progress| saved.generation == self.generation)
     }
 
@@ -95,6 +94,6 @@ impl ProgressRecorder {
         if data.progress().as_ref() == Some(&now) {
             return Ok(());
         }
-        replace_file(&data.path().join(FILE), &state_files::encode(&now))
+        replace_file(&data.path().join(PROGRESS_FILE), &state_files::encode(&now))
     }
 }

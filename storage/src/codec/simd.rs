@@ -17,8 +17,10 @@
 )]
 #![cfg_attr(not(target_arch = "x86_64"), expect(unused_variables, reason = "only x86-64 has vector loops"))]
 
-use super::ints::bitpack::LengthCounts;
 use super::ints::reconstruct::Reconstructor;
+
+/// How often each bit length occurs.
+pub(super) type LengthCounts = [u32; 65];
 
 /// The conversion from decoded integers to float values.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use saturn_model::Labels;
 
 use crate::engine::fair_limit;
-use crate::head::series_quota::SeriesRoom;
 use crate::head::table::{SeriesLoad, SeriesTable};
 
 /// The tenants that fill the last one of this many parts of a limit count as the cause, however large the others are.
@@ -21,19 +20,19 @@ pub(crate) struct MemoryQuota<'index, 'batch> {
 }
 
 impl<'index, 'batch> MemoryQuota<'index, 'batch> {
-    /// `table` is that of the tenant, and `labels` are those of the batch.
+    /// `max` is the limit of `node`. `table` is that of the tenant, and `labels` are those of the batch.
     pub(crate) fn new(
-        room: &SeriesRoom,
+        node: SeriesLoad,
+        max: SeriesLoad,
         table: Option<&'index SeriesTable>,
         labels: &[(u32, Labels)],
     ) -> Self {
         let most: u64 = labels.iter().map(|(_, labels)| SeriesTable::cost_of(labels, |_, _| true)).sum();
-        let is_near = room.node.bytes + most >= room.memory.bytes / 2;
+        let is_near = node.bytes + most >= max.bytes / 2;
         let is_calm = |used: u64, max: u64| used < max - max / PARTS;
-        let restart =
-            is_calm(room.node.series, room.memory.series) && is_calm(room.node.bytes, room.memory.bytes);
+        let restart = is_calm(node.series, max.series) && is_calm(node.bytes, max.bytes);
         let own = table.map(|table| table.growth(restart)).unwrap_or_default();
-        Self { node: room.node, own, table, pairs: is_near.then(HashSet::new) }
+        Self { node, own, table, pairs: is_near.then(HashSet::new) }
     }
 
     /// Whether the tenant must get no new series under a limit.

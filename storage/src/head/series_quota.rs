@@ -214,7 +214,7 @@ mod tests {
         existing: Option<&'index TenantIndex>,
         backfill: &'index RoaringBitmap,
     ) -> SeriesQuota<'index, 'batch> {
-        SeriesQuota::new(room, existing, backfill, MemoryQuota::new(&room, None, &[]))
+        SeriesQuota::new(room, existing, backfill, MemoryQuota::new(room.node, room.memory, None, &[]))
     }
 
     #[test]

@@ -14,7 +14,7 @@
 use saturn_model::varint::put_varint;
 
 use crate::codec::bitio::{BitWriter, bit_length, bytes_of_bits, low_mask, word_at};
-use crate::codec::simd;
+use crate::codec::simd::{self, LengthCounts};
 use crate::wire::Reader;
 
 /// The number of values in a full block.
@@ -32,9 +32,6 @@ const PATCH_BITS: [u32; 65] = {
     }
     bits
 };
-
-/// How often each bit length occurs.
-pub(in crate::codec) type LengthCounts = [u32; 65];
 
 /// Counts the bit lengths of these numbers.
 pub(in crate::codec) fn count_lengths(numbers: &[u64]) -> LengthCounts {

@@ -25,8 +25,8 @@
 
 use saturn_model::varint::put_varint;
 
-use super::bitpack::LengthCounts;
 use crate::codec::bitio::{BitReader, BitWriter, bit_length, bytes_of_bits, low_mask, word_at};
+use crate::codec::simd::LengthCounts;
 use crate::wire::Reader;
 
 /// Maximum code length. The decoder examines this many bits at once.

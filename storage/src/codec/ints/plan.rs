@@ -6,12 +6,13 @@
 
 use saturn_model::varint::zigzag;
 
-use super::bitpack::{self, BLOCK, LengthCounts};
+use super::bitpack::{self, BLOCK};
 use super::huffman::{self, HuffmanCode};
 use super::reconstruct::Order;
 use super::sparse;
 use crate::codec::Effort;
 use crate::codec::bitio::bit_length;
+use crate::codec::simd::LengthCounts;
 
 /// How residuals are encoded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -11,8 +11,9 @@
 
 use saturn_model::varint::put_varint;
 
-use super::bitpack::{self, BLOCK, LengthCounts};
+use super::bitpack::{self, BLOCK};
 use crate::codec::bitio::{BitReader, BitWriter, bit_length, low_mask};
+use crate::codec::simd::LengthCounts;
 use crate::wire::Reader;
 
 /// The first this many positions are decoded once and buffered. Later positions are decoded twice.

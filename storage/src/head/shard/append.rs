@@ -97,7 +97,7 @@ impl<'a> LockedBatch<'a> {
         let index = self.shard.index.read();
         let ShardBatch { tenant, labels, .. } = self.batch;
         let table = if labels.is_empty() { None } else { index.table_of(tenant) };
-        let memory = MemoryQuota::new(&rules.room, table.as_deref(), labels);
+        let memory = MemoryQuota::new(rules.room.node, rules.room.memory, table.as_deref(), labels);
         let mut quota = SeriesQuota::new(rules.room, index.tenant(tenant), &self.head.backfill, memory);
         let (mut plan, unstored, sums) = self.head.plan(self.batch, &index, &mut quota)?;
         drop(index);
