@@ -1,5 +1,7 @@
 //! Tests that new series are admitted by their size, and that the tenant which fills a node is the one that is rejected.
 
+use std::time::UNIX_EPOCH;
+
 use prometheus_client::registry::Registry;
 use saturn_model::ShardId;
 use saturn_storage::{Engine, EngineOptions, SeriesLimit, SeriesLoad};
@@ -12,7 +14,9 @@ const BYTES_MAX: u64 = 8_000_000;
 
 fn write(engine: &Engine, name: &str, number: usize) -> Option<SeriesLimit> {
     let labels = labels(&[("__name__", "m"), ("text", &format!("{number:0VALUE_BYTES$}"))]);
-    let batch = batch(&tenant(name), ShardId(0), LabelMode::WithLabels, &[(&labels, &[(1, 1.0)])]);
+    // Old samples would be a backfill, which has a lower limit.
+    let now_ms = UNIX_EPOCH.elapsed().expect("after 1970").as_millis().try_into().expect("fits");
+    let batch = batch(&tenant(name), ShardId(0), LabelMode::WithLabels, &[(&labels, &[(now_ms, 1.0)])]);
     append(engine, vec![batch]).expect("appended")[0].rejected.first().map(|(_, limit)| *limit)
 }
 
