@@ -318,8 +318,8 @@ async fn a_standalone_node_keeps_samples_that_are_unreadable_for_a_while() -> Re
     let Bench { mut deployment, model, .. } = Bench::create(Setup { nodes: 1, is_encrypted: false }).await?;
     // The first table of a day has the raw samples.
     let table = FileKind::Samples.files(&deployment.data_dir(0)).remove(0);
-    deployment.cluster.set_faults(0, FileFault::BadSector(FilePart::Header).inject(&table, &table)?)?;
     deployment.cluster.restart(0).await?;
+    deployment.cluster.set_faults(0, FileFault::BadSector(FilePart::Header).inject(&table, &table)?)?;
     eventually("the node names the damage", LIMIT, async || {
         model.check(&deployment.endpoint(0)).await?;
         Ok(deployment.cluster.log_text(0)?.contains(UNREADABLE).then_some(()))
