@@ -48,6 +48,12 @@ pub(crate) fn read_around(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Durably writes all that [`read_around`] returns.
+pub(crate) fn copy_around(path: &Path, mut copy: &File) -> io::Result<()> {
+    copy.write_all(&read_around(path)?)?;
+    copy.sync_all()
+}
+
 /// If a closed file has bad sectors, replaces it with a copy that is merely damaged. The original stays as `NAME.unreadable`.
 pub(crate) fn replace_if_unreadable(path: &Path) -> io::Result<()> {
     match io::copy(&mut File::open(path)?, &mut io::sink()) {
@@ -56,10 +62,9 @@ pub(crate) fn replace_if_unreadable(path: &Path) -> io::Result<()> {
     }
 
     let readable = path.with_added_extension("readable");
-    let mut copy = File::create(&readable)?;
+    let copy = File::create(&readable)?;
     copy.sync_all()?;
-    copy.write_all(&read_around(path)?)?;
-    copy.sync_all()?;
+    copy_around(path, &copy)?;
     // Some file systems have no hard links, and the copy has all that can be read.
     let _ = std::fs::hard_link(path, path.with_added_extension("unreadable"));
     std::fs::rename(readable, path)

@@ -97,7 +97,8 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
     let recovery: RecoveryPlan = state_files::decode_line(&file, &bytes, &data.encryption)
         .with_context(|| format!("{} is damaged", file.display()))?;
     let (raft, placement) = (data.raft_path(), &recovery.placement);
-    let (new, former) = (raft.with_extension("new"), raft.with_extension("before-recovery"));
+    let new = data.new_raft_path();
+    let former = raft.with_extension("before-recovery");
     // This marker file says that `new` was written completely.
     let written = raft.with_extension(format!("recovered-{}", placement.cluster));
     if !written.exists() {
@@ -110,13 +111,11 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
             (&me.id, me.generation.into()),
             &recovery,
         ))?;
+        GroupLog::copy_files(&raft, &former)?;
         replace_file(&written, b"")?;
     }
     if new.exists() {
-        if raft.exists() {
-            fs::rename(&raft, &former).with_context(|| format!("cannot rename {}", raft.display()))?;
-        }
-        fs::rename(&new, &raft).with_context(|| format!("cannot rename {}", new.display()))?;
+        data.replace_raft_log()?;
     }
     data.losses.forget_former()?;
     deletions::apply(engine, &me.id, &data.losses, placement)?;

@@ -197,7 +197,8 @@ fn salvage_raft_log(data: &mut DataDir, me: &NodeId, keep_in: &Path) -> anyhow::
         placement.version += 1;
     }
 
-    let (raft, new) = (data.raft_path(), data.raft_path().with_extension("new"));
+    let raft = data.raft_path();
+    let new = data.new_raft_path();
     remove(&new)?;
     let entries = GroupLog::salvage_store_entries(&raft, &new, &data.encryption)?;
     remove(&new)?;
@@ -212,9 +213,7 @@ fn salvage_raft_log(data: &mut DataDir, me: &NodeId, keep_in: &Path) -> anyhow::
     data.set_generation(me, generation)?;
     data.losses.request_renewal(former, None)?;
     data.placement_file().replace(&placement)?;
-    fs::create_dir_all(keep_in)?;
-    fs::rename(&raft, keep_in.join("raft"))?;
-    fs::rename(&new, &raft)?;
-    fs::File::open(data.path())?.sync_all()?;
+    GroupLog::copy_files(&raft, &keep_in.join("raft"))?;
+    data.replace_raft_log()?;
     Ok(count)
 }

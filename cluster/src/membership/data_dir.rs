@@ -16,13 +16,14 @@ use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use saturn_encryption::{Encryption, KeyStore, Secrets};
 use saturn_ring::{Generation, NodeId};
+use saturn_storage::GroupLog;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::membership::data_key;
 use crate::membership::losses::{self, LocalLosses};
 use crate::membership::placement_file::{self, PlacementFile};
-use crate::runtime::files::{remove, replace_file};
+use crate::runtime::files::{is_empty_dir, remove, rename, replace_file};
 use crate::runtime::state_files;
 
 /// Version of the data directory's layout.
@@ -32,6 +33,8 @@ const FORMAT_ENCRYPTED: u32 = 2;
 /// Exists from the moment a node learns that it was removed until it has started as a new node.
 const REMOVAL_FILE: &str = "removal.json";
 pub(super) const PROGRESS_FILE: &str = "progress.json";
+/// A complete Raft log that is about to replace the one in use.
+const NEXT_RAFT_LOG: &str = "raft.next";
 /// The files that belong to one membership. The audit log is not among them.
 const MEMBER_FILES: [&str; 16] = [
     "storage",
@@ -130,6 +133,7 @@ impl DataDir {
         let losses = Arc::new(LocalLosses::open(path, id, encryption.clone())?);
         let key_store = key_store.map(|store| Arc::new(Mutex::new(store)));
         let mut data = Self { path: path.to_owned(), generation, losses, encryption, key_store };
+        data.install_next_raft_log()?;
         if data.losses.former() == Some(data.generation) {
             remove(&data.raft_path())?;
             data.set_generation(id, Generation(Uuid::new_v4()))?;
@@ -182,6 +186,29 @@ impl DataDir {
     /// Where the Raft groups keep their logs.
     pub fn raft_path(&self) -> PathBuf {
         self.path.join("raft")
+    }
+
+    /// Where a replacement of the Raft log is built.
+    pub(crate) fn new_raft_path(&self) -> PathBuf {
+        self.path.join("raft.new")
+    }
+
+    /// Replaces the Raft log with the one in [`Self::new_raft_path`]. After a crash, [`Self::open`] finishes that.
+    pub(crate) fn replace_raft_log(&self) -> anyhow::Result<()> {
+        rename(&self.new_raft_path(), &self.path.join(NEXT_RAFT_LOG))?;
+        self.install_next_raft_log()
+    }
+
+    /// The folder of the log may be a mount point, which cannot be renamed.
+    fn install_next_raft_log(&self) -> anyhow::Result<()> {
+        let next = self.path.join(NEXT_RAFT_LOG);
+        let installed = self.path.join("raft.installed");
+        if next.exists() {
+            remove(&self.raft_path())?;
+            GroupLog::copy_files(&next, &self.raft_path())?;
+            rename(&next, &installed)?;
+        }
+        remove(&installed)
     }
 
     /// Where the node remembers how far it has compared its shards with the other replicas.
@@ -290,17 +317,22 @@ fn set_aside(path: &Path) -> anyhow::Result<()> {
     }
     let Removal { generation, has_samples } = serde_json::from_slice(&fs::read(&file)?)?;
     let target = path.join(format!("removed-{generation}"));
-    fs::create_dir_all(&target)?;
-    for name in MEMBER_FILES.into_iter().filter(|name| path.join(name).exists()) {
-        fs::rename(path.join(name), target.join(name))?;
+    for name in MEMBER_FILES {
+        let old = path.join(name);
+        if has_samples && old.exists() && !is_empty_dir(&old) {
+            fs::create_dir_all(&target)?;
+            fs::rename(&old, target.join(name)).with_context(|| {
+                format!("cannot move {}. If it is a mount point, move its contents elsewhere", old.display())
+            })?;
+        } else {
+            remove(&old)?;
+        }
     }
     if has_samples {
         tracing::warn!(
             directory = %target.display(),
             "kept the samples that this node had when it was removed; the cluster does not use them"
         );
-    } else {
-        fs::remove_dir_all(&target)?;
     }
     let directory = fs::File::open(path)?;
     directory.sync_all()?;
@@ -340,7 +372,7 @@ mod tests {
             let open = || DataDir::open(dir.path(), &NodeId::new("n1").expect("valid"), None).expect("opens");
             let old = open();
             old.remember_membership().expect("writes");
-            fs::create_dir(old.storage_path()).expect("made");
+            fs::create_dir_all(old.storage_path().join("wal")).expect("made");
             fs::create_dir(dir.path().join("audit")).expect("made");
             old.record_removal(has_samples).expect("writes");
             let new = open();
@@ -352,6 +384,24 @@ mod tests {
             );
             assert_eq!(open().generation, new.generation);
         }
+    }
+
+    #[test]
+    fn an_interrupted_replacement_of_the_raft_log_is_finished() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let open = || DataDir::open(dir.path(), &NodeId::new("n1").expect("valid"), None).expect("opens");
+        let raft = open().raft_path();
+        for (folder, file) in [(&raft, "old"), (&dir.path().join(NEXT_RAFT_LOG), "new")] {
+            fs::create_dir(folder).expect("made");
+            fs::write(folder.join(file), file).expect("writes");
+        }
+        open();
+        assert!(!raft.join("old").exists());
+
+        fs::write(raft.join("later"), "").expect("writes");
+        open();
+        assert_eq!(fs::read(raft.join("new")).expect("kept"), b"new");
+        assert!(raft.join("later").exists());
     }
 
     #[test]

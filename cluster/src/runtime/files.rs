@@ -22,7 +22,17 @@ pub fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     write().with_context(|| format!("cannot write {}", file.display()))
 }
 
-fn is_empty_dir(path: &Path) -> bool {
+/// Renames a file or directory durably, within its directory.
+pub(crate) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
+    let renamed = fs::rename(from, to).and_then(|()| to.parent().map_or(Ok(()), sync));
+    renamed.with_context(|| format!("cannot rename {}", from.display()))
+}
+
+fn sync(dir: &Path) -> std::io::Result<()> {
+    fs::File::open(dir)?.sync_all()
+}
+
+pub(crate) fn is_empty_dir(path: &Path) -> bool {
     fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
@@ -32,7 +42,6 @@ pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    let sync = |dir: &Path| fs::File::open(dir)?.sync_all();
     let synced = match removed {
         Err(error) if error.kind() == ErrorKind::ResourceBusy && is_empty_dir(path) => sync(path),
         removed => removed.and_then(|()| path.parent().map_or(Ok(()), sync)),

@@ -37,8 +37,12 @@ fn all(auxiliary: &AuxiliaryStore) -> Vec<SeriesExemplars> {
 }
 
 fn metadata(metric: &str, help: &str) -> MetricMetadata {
-    let (metric, help, unit) = (metric.to_owned(), help.to_owned(), String::new());
-    MetricMetadata { metric, kind: MetricType::Counter, help, unit }
+    MetricMetadata {
+        metric: metric.into(),
+        kind: MetricType::Counter,
+        help: help.into(),
+        unit: String::new(),
+    }
 }
 
 fn reopened(rows: &[AuxiliaryRow]) -> AuxiliaryStore {
@@ -59,7 +63,8 @@ proptest! {
         input in proptest::collection::vec((0_u8..4, 0_i64..12, 0_u8..3), 0..40),
         shuffled in proptest::collection::vec(any::<Index>(), 0..40),
     ) {
-        let (mut auxiliary, mut again) = (AuxiliaryStore::default(), AuxiliaryStore::default());
+        let mut auxiliary = AuxiliaryStore::default();
+        let mut again = AuxiliaryStore::default();
         for (number, time, value) in &input {
             add(&mut auxiliary, *number, exemplar(*time, *value));
         }
@@ -104,7 +109,8 @@ proptest! {
 #[test]
 fn a_busy_series_drops_its_own_oldest() {
     let limits = AuxiliaryLimits { exemplars: usize::MAX, metrics: 1, ..LIMITS };
-    let (mut auxiliary, mut dropped) = (AuxiliaryStore::default(), DropCounts::default());
+    let mut auxiliary = AuxiliaryStore::default();
+    let mut dropped = DropCounts::default();
     let (fingerprint, labels) = series(1);
     for time in 0..600 {
         let exemplar = exemplar(time, 1);
@@ -148,7 +154,8 @@ fn deleted_exemplars_are_removed_with_their_rows() {
 
 #[test]
 fn metadata_is_bounded_by_metrics_and_the_newest_comes_first() {
-    let (mut auxiliary, mut dropped) = (AuxiliaryStore::default(), DropCounts::default());
+    let mut auxiliary = AuxiliaryStore::default();
+    let mut dropped = DropCounts::default();
     for (metric, help) in [("a", "1"), ("b", "1"), ("a", "2"), ("c", "1"), ("d", "1"), ("a", "1")] {
         auxiliary.add_metadata(&tenant(), metadata(metric, help), LIMITS, &mut dropped);
     }
@@ -174,7 +181,8 @@ fn metadata_is_bounded_by_metrics_and_the_newest_comes_first() {
 fn a_tenant_with_long_labels_leaves_memory_to_the_others() {
     let limits =
         AuxiliaryLimits { exemplars: 1000, metrics: 1000, exemplar_bytes: 80_000, metadata_bytes: 80_000 };
-    let (mut store, mut dropped) = (AuxiliaryStore::default(), DropCounts::default());
+    let mut store = AuxiliaryStore::default();
+    let mut dropped = DropCounts::default();
     let [large, small] = ["large", "small"].map(|name| TenantId::new(name).expect("valid"));
     for (tenant, length, count) in [(&large, 8000, 100), (&small, 10, 5)] {
         for number in 0..count {
@@ -198,7 +206,7 @@ fn a_tenant_with_long_labels_leaves_memory_to_the_others() {
     assert_eq!(counts, [[9, 10], [5, 5]]);
     for tenant in [large, small] {
         store.delete_metadata(&tenant);
-        let (start, end) = (TimestampMs(0), TimestampMs(100));
+        let [start, end] = [0, 100].map(TimestampMs);
         store.delete_exemplars(&Selection { tenant, matchers: Vec::new(), start, end, windows: None });
     }
     assert_eq!(store.sizes, Sizes::default());

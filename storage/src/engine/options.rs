@@ -94,7 +94,7 @@ pub struct EngineOptions {
     /// Maximum number of series in memory. Beyond it, new series are rejected; existing series still accept
     /// samples.
     pub series_max: u64,
-    /// The series that fit into memory. At this size, the tenants that have most of them get no new ones.
+    /// The series that fit into memory. At this size, the tenants that have grown most get no new ones.
     pub series_memory: SeriesLoad,
     /// The memory for exemplars per shard, in bytes. Metadata gets half as much.
     pub exemplar_bytes_per_shard: u64,

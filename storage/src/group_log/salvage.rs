@@ -1,5 +1,6 @@
-//! Reads the key-value stores of a damaged Raft log.
+//! Copies a damaged Raft log, and reads its key-value stores.
 
+use std::fs;
 use std::path::Path;
 
 use rocksdb::{DB, DBRecoveryMode, Direction, IteratorMode, Options};
@@ -8,11 +9,29 @@ use saturn_encryption::Encryption;
 use super::{GroupLog, KeyValue, STORE_ENTRY, key};
 use crate::error::StorageError;
 use crate::rocks::{encrypted, info_log, record_types, repair};
+use crate::salvage::loss::link_or_copy;
+use crate::wal::sync_dir;
 
 /// The highest group that a salvage looks for.
 const GROUPS_MAX: u32 = 1 << 16;
 
 impl GroupLog {
+    /// Durably copies a closed database into the empty or new directory `to`. The two may share their files, so only one of
+    /// them may be opened afterwards.
+    ///
+    /// # Errors
+    /// `Unavailable` if the directory cannot be written.
+    pub fn copy_files(from: &Path, to: &Path) -> Result<(), StorageError> {
+        fs::create_dir_all(to).map_err(|error| StorageError::io("create", to, error))?;
+        for entry in fs::read_dir(from).map_err(|error| StorageError::io("list", from, error))? {
+            let entry = entry.map_err(|error| StorageError::io("list", from, error))?;
+            if entry.path().is_file() {
+                link_or_copy(&entry.path(), &to.join(entry.file_name()))?;
+            }
+        }
+        to.ancestors().take(2).try_for_each(sync_dir).map_err(|error| StorageError::io("sync", to, error))
+    }
+
     /// Returns the readable entries of the key-value stores in a damaged database, by group. Removes none of its files.
     /// `scratch` must not exist, and the caller removes it.
     ///

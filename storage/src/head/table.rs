@@ -190,7 +190,7 @@ impl SeriesTable {
         Self { state, baseline: Mutex::default(), selected: Mutex::new(BoundedCache::new(CACHE_BYTES_MAX)) }
     }
 
-    /// What the tenant's series in all shards have grown by since the first call, or since the last one with `restart`.
+    /// The growth of the tenant's series in all shards since the first call, or since the last one with `restart`.
     pub(crate) fn growth(&self, restart: bool) -> SeriesLoad {
         let now = self.state.read().load;
         let mut baseline = self.baseline.lock();

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use saturn_model::{Fingerprint, ShardId};
 
+use crate::bad_sectors;
 use crate::error::{Cause, StorageError};
 
 /// Samples that this node had stored, and cannot read any more.
@@ -45,7 +46,7 @@ impl Loss {
 
 /// The caller's part in a salvage.
 pub struct Salvage<'a> {
-    /// The directory in which damaged files are kept. It must be on the same file system as the storage.
+    /// The directory in which damaged files are kept.
     pub keep_in: PathBuf,
     /// Stores a loss durably. If it fails, the damaged data stays.
     pub record: &'a mut dyn FnMut(Loss) -> Result<(), Cause>,
@@ -64,7 +65,7 @@ impl Salvage<'_> {
         Ok(directory)
     }
 
-    /// Keeps a file in a subdirectory, by a hard link.
+    /// Keeps a file in a subdirectory.
     pub(crate) fn keep(&self, directory: &str, file: &Path) -> Result<(), StorageError> {
         let kept = self.directory(directory)?.join(file.file_name().unwrap_or_default());
         if kept.exists() || !file.exists() {
@@ -74,8 +75,8 @@ impl Salvage<'_> {
     }
 }
 
-/// Gives a file a second name. Some file systems have no hard links.
+/// Gives a file a second name. On another volume, or one without hard links, that is a copy of its readable sectors.
 pub(crate) fn link_or_copy(file: &Path, to: &Path) -> Result<(), StorageError> {
-    let linked = fs::hard_link(file, to).or_else(|_| fs::copy(file, to).map(drop));
+    let linked = fs::hard_link(file, to).or_else(|_| bad_sectors::copy_around(file, &fs::File::create(to)?));
     linked.map_err(|error| StorageError::io("copy", file, error))
 }

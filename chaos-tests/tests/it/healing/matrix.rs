@@ -334,6 +334,7 @@ async fn a_standalone_node_keeps_samples_that_are_unreadable_for_a_while() -> Re
 mod system {
     use std::sync::Mutex;
 
+    use saturn_chaos_tests::PowerCutDisk;
     use tokio::runtime::Builder;
 
     use super::*;
@@ -361,6 +362,39 @@ mod system {
             let threads = Vec::from_iter((0..AT_ONCE).map(|_| scope.spawn(work)));
             threads.into_iter().flat_map(|thread| thread.join().expect("no panic")).collect()
         }))
+    }
+
+    #[tokio::test]
+    async fn folders_on_their_own_volumes_are_salvaged() -> Result<()> {
+        let mut bench = Bench::create(Setup { nodes: 1, is_encrypted: false }).await?;
+        let data_dir = bench.deployment.data_dir(0);
+        let mut disks = Vec::new();
+        for folder in ["storage", "raft"] {
+            std::fs::remove_dir_all(data_dir.join(folder))?;
+            disks.push(PowerCutDisk::create(&data_dir, folder)?);
+            let mut copy = std::process::Command::new("cp");
+            ensure!(
+                copy.arg("-a")
+                    .arg(bench.copy_of(0, "intact").join(folder))
+                    .arg(&data_dir)
+                    .status()?
+                    .success()
+            );
+        }
+        let table = FileKind::Samples.files(&data_dir).remove(0);
+        bench
+            .deployment
+            .cluster
+            .set_faults(0, FileFault::BadSector(FilePart::Header).inject(&table, &table)?)?;
+        std::fs::remove_file(data_dir.join("raft/CURRENT"))?;
+        bench.deployment.cluster.spawn(0)?;
+
+        let report = bench.settle().await?;
+        ensure!(report.is_some(), "the node has not asked for a salvage");
+        bench.check_kept(table.strip_prefix(&data_dir)?, &report).await?;
+        bench.deployment.cluster.kill9_all()?;
+        drop(disks);
+        bench.deployment.cluster.finish().await
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, Signal, eventually, now_ms,
+    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, Signal, eventually, now_ms, placement,
 };
 
 const TENANT: &str = "settings";
@@ -74,6 +74,31 @@ async fn node_at_its_series_limit_rejects_new_series() -> Result<()> {
     ensure!(again.status == 204, "series that were there go on: {again:?}");
     let answer = endpoint.query("count(count_over_time(old[1m]) == 2)", now).await?.complete()?;
     ensure!(answer.single()? == "290", "{answer:?}");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_full_replica_catches_up_on_the_series_that_it_has_rejected() -> Result<()> {
+    let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
+    cluster.tolerate(LogTolerance::Warnings);
+    cluster.add_arg(2, "--storage.max-series=10".to_owned());
+    (0..3).try_for_each(|index| cluster.spawn(index))?;
+    cluster.wait_ready().await?;
+    let doctor_passes = async || Ok(Some(cluster.spawn_saturnctl(0, &["doctor"]).await??));
+    eventually("doctor passes", 3 * LIMIT, doctor_passes).await?;
+
+    let endpoint = cluster.endpoint(0, TENANT);
+    for batch in 0..4 {
+        write(&endpoint, "new", batch * 50..batch * 50 + 50, now_ms() - 1000).await?;
+    }
+    eventually("doctor names the replica", LIMIT, async || {
+        let failure = cluster.spawn_saturnctl(0, &["doctor"]).await?.err();
+        Ok(failure.filter(|error| format!("{error:#}").contains("may be missing writes")))
+    })
+    .await?;
+
+    eventually("doctor passes again", 3 * LIMIT, doctor_passes).await?;
+    placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
     cluster.finish().await
 }
 

@@ -231,6 +231,30 @@ pub(super) async fn neighbour(endpoint: &Endpoint, is_done: &AtomicBool) -> Resu
 }
 
 #[tokio::test]
+async fn an_import_ends_when_its_client_has_gone() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let endpoint = cluster.endpoint(0, "shop");
+    let blank_lines = zstd::encode_all(&vec![b'\n'; 16 * MIB][..], 1)?;
+    let import = |body: Vec<u8>| {
+        anyhow::Ok(endpoint.request("POST", "/api/v1/import")?.header("content-encoding", "zstd").body(body))
+    };
+    let invalid = zstd::encode_all(&b" \r\n{\n"[..], 1)?;
+    let response = endpoint.send(import([&blank_lines[..], &invalid].concat())?).await?;
+    response.check(400, &format!("line {}:", 16 * MIB + 2))?;
+
+    // The sockets hold the whole body, which expands to 1.6 GiB.
+    let abandoned = import(blank_lines.repeat(100))?.timeout(Duration::from_millis(100)).send().await;
+    ensure!(abandoned.is_err(), "{abandoned:?}");
+    let pid = cluster.process(0)?.pid();
+    let before = cpu_time(pid)?;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let took = cpu_time(pid)? - before;
+    ensure!(took < REJECTED_WITHIN / 2, "the node has worked for {took:?}");
+    cluster.finish().await
+}
+
+#[tokio::test]
 async fn conformance_large_dashboards_load() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     for file in std::fs::read_dir(conformance::path("grafana/dashboards"))? {

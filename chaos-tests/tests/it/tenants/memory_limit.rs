@@ -62,8 +62,10 @@ mod system {
         put_exemplar(request, &labels, &"\u{1f600}".repeat(120), (now_ms(), 1.0));
     }
 
-    async fn flood(endpoint: &Endpoint, fill: Filler, seed: u64) -> Result<()> {
+    /// Returns the number of requests that the node has stored.
+    async fn flood(endpoint: &Endpoint, fill: Filler, seed: u64) -> Result<u64> {
         let began = Instant::now();
+        let mut stored = 0;
         for number in (0..REQUESTS).take_while(|_| began.elapsed() < FLOOD_TIME_MAX) {
             let body = tokio::task::spawn_blocking(move || {
                 let mut rng = Rng::with_seed(seed * REQUESTS + number);
@@ -76,8 +78,9 @@ mod system {
             let response = endpoint.write_body(body.await?).await?;
             let is_full = response.status == 503 || response.text.contains("err-saturn-node-series-limit");
             ensure!(response.status == 204 || is_full, "{response:?}");
+            stored += u64::from(!is_full);
         }
-        Ok(())
+        Ok(stored)
     }
 
     async fn survives(fill: Filler) -> Result<()> {
@@ -109,7 +112,9 @@ mod system {
             let quiet = cluster.endpoint(0, tenant);
             let (flooded, rounds) = tokio::join!(flooding, neighbour(&quiet, &is_done));
             cluster.process(0)?.check_running()?;
-            flooded?;
+            let stored: u64 = flooded?.into_iter().sum();
+            ensure!(round > 0 || stored > 0, "the node has rejected the whole flood");
+            ensure!(stored < SENDERS * REQUESTS, "the flood has not filled the node");
             ensure!(rounds.context("another tenant")? >= 3);
 
             existing.clear();
