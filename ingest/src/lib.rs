@@ -36,6 +36,7 @@ mod pipeline;
 mod protocols;
 mod push;
 mod pushgateway;
+mod read_ahead;
 mod rejections;
 mod removals;
 mod rpc;

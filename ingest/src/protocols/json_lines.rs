@@ -6,14 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, BodyDataStream};
+use axum::body::Body;
 use axum::extract::{FromRequest as _, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_ENCODING;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
-use futures::StreamExt as _;
 use prost::encoding::message;
 use saturn_api::{Requester, Tenant};
 use saturn_formats::decoders::json_lines::{LineError, parse_line};
@@ -26,6 +25,7 @@ use tokio::time::Instant;
 use crate::batch_builder::WriteSummary;
 use crate::error::IngestError;
 use crate::push::{PushRequest, plain_response};
+use crate::read_ahead::ReadAhead;
 use crate::rejections::Rejections;
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
@@ -139,8 +139,10 @@ impl Import {
     }
 
     async fn run(&mut self, body: Body) -> Result<(), IngestError> {
-        let (mut body, mut step) = (body.into_data_stream(), vec![0; STEP_BYTES]);
-        let (mut line, line_memory) = (Vec::new(), self.ingest.memory.empty_reservation());
+        let mut body = ReadAhead::new(body, self.ingest.memory.empty_reservation());
+        let mut step = vec![0; STEP_BYTES];
+        let mut line = Vec::new();
+        let line_memory = self.ingest.memory.empty_reservation();
         while let Some(len) = self.read(&mut body, &mut step).await? {
             for part in step[..len].split_inclusive(|byte| *byte == b'\n') {
                 if line.is_empty() && part.ends_with(b"\n") && part.trim_ascii().is_empty() {
@@ -170,13 +172,10 @@ impl Import {
     }
 
     /// Decompresses the next part of the body into `buffer`. Returns its length, or `None` at the end.
-    async fn read(
-        &mut self,
-        body: &mut BodyDataStream,
-        buffer: &mut [u8],
-    ) -> Result<Option<usize>, IngestError> {
+    async fn read(&mut self, body: &mut ReadAhead, buffer: &mut [u8]) -> Result<Option<usize>, IngestError> {
         // A small body can expand to any amount of text, so each step queues with the writes of other tenants.
         tokio::task::yield_now().await;
+        body.fill()?;
         let requester =
             Requester { tenant: self.tenant.clone(), is_critical: false, running_max: usize::MAX };
         let deadline = self.retry_deadline();
@@ -187,12 +186,7 @@ impl Import {
             match self.decompressor.read(buffer).map_err(IngestError::invalid)? {
                 Decompressed::Bytes(len) => return Ok(Some(len)),
                 Decompressed::End => return Ok(None),
-                Decompressed::NeedsInput => {
-                    let part = body.next().await.transpose();
-                    let broken =
-                        |error| IngestError::unavailable(format!("cannot read the request body: {error}"));
-                    self.decompressor.supply(part.map_err(broken)?);
-                }
+                Decompressed::NeedsInput => self.decompressor.supply(body.next().await?),
             }
         }
     }
