@@ -332,6 +332,7 @@ async fn a_standalone_node_keeps_samples_that_are_unreadable_for_a_while() -> Re
 }
 
 mod system {
+    use std::process::Command;
     use std::sync::Mutex;
 
     use saturn_chaos_tests::PowerCutDisk;
@@ -372,20 +373,17 @@ mod system {
         for folder in ["storage", "raft"] {
             std::fs::remove_dir_all(data_dir.join(folder))?;
             disks.push(PowerCutDisk::create(&data_dir, folder)?);
-            let mut copy = std::process::Command::new("cp");
-            ensure!(
-                copy.arg("-a")
-                    .arg(bench.copy_of(0, "intact").join(folder))
-                    .arg(&data_dir)
-                    .status()?
-                    .success()
-            );
         }
+        // A bad sector is identified by its inode, so the two disks must use different ones.
+        let padding = (0..500).map(|_| tempfile::tempfile_in(data_dir.join("storage")));
+        let padding = padding.collect::<std::io::Result<Vec<_>>>()?;
+        let folders = ["storage", "raft"].map(|folder| bench.copy_of(0, "intact").join(folder));
+        ensure!(Command::new("cp").arg("-a").args(folders).arg(&data_dir).status()?.success());
+        drop(padding);
+
         let table = FileKind::Samples.files(&data_dir).remove(0);
-        bench
-            .deployment
-            .cluster
-            .set_faults(0, FileFault::BadSector(FilePart::Header).inject(&table, &table)?)?;
+        let faults = FileFault::BadSector(FilePart::Header).inject(&table, &table)?;
+        bench.deployment.cluster.set_faults(0, faults)?;
         std::fs::remove_file(data_dir.join("raft/CURRENT"))?;
         bench.deployment.cluster.spawn(0)?;
 

@@ -62,10 +62,10 @@ mod system {
         put_exemplar(request, &labels, &"\u{1f600}".repeat(120), (now_ms(), 1.0));
     }
 
-    /// Returns the number of requests that the node has stored.
-    async fn flood(endpoint: &Endpoint, fill: Filler, seed: u64) -> Result<u64> {
+    /// Returns the status of each request.
+    async fn flood(endpoint: &Endpoint, fill: Filler, seed: u64) -> Result<Vec<u16>> {
         let began = Instant::now();
-        let mut stored = 0;
+        let mut statuses = Vec::new();
         for number in (0..REQUESTS).take_while(|_| began.elapsed() < FLOOD_TIME_MAX) {
             let body = tokio::task::spawn_blocking(move || {
                 let mut rng = Rng::with_seed(seed * REQUESTS + number);
@@ -78,9 +78,9 @@ mod system {
             let response = endpoint.write_body(body.await?).await?;
             let is_full = response.status == 503 || response.text.contains("err-saturn-node-series-limit");
             ensure!(response.status == 204 || is_full, "{response:?}");
-            stored += u64::from(!is_full);
+            statuses.push(response.status);
         }
-        Ok(stored)
+        Ok(statuses)
     }
 
     async fn survives(fill: Filler) -> Result<()> {
@@ -112,9 +112,9 @@ mod system {
             let quiet = cluster.endpoint(0, tenant);
             let (flooded, rounds) = tokio::join!(flooding, neighbour(&quiet, &is_done));
             cluster.process(0)?.check_running()?;
-            let stored: u64 = flooded?.into_iter().sum();
-            ensure!(round > 0 || stored > 0, "the node has rejected the whole flood");
-            ensure!(stored < SENDERS * REQUESTS, "the flood has not filled the node");
+            let statuses = flooded?.concat();
+            ensure!(statuses.iter().any(|status| *status != 503), "no request has reached the storage");
+            ensure!(statuses.iter().any(|status| *status != 204), "the flood has not filled the node");
             ensure!(rounds.context("another tenant")? >= 3);
 
             existing.clear();
