@@ -113,9 +113,17 @@ pub(super) fn parse_labels(exposition: &Exposition, text: &str) -> Result<NameAn
     Ok((metric, labels))
 }
 
+/// The series of a family that differ only in their name suffix and bound, by their indexes.
+struct Group {
+    /// The series that stands for all, as a native histogram. `None` if it is not kept.
+    whole: Option<usize>,
+    members: Vec<usize>,
+}
+
 struct SeriesParser<'a> {
     exposition: &'a Exposition,
     options: ParseOptions,
+    keeps: &'a mut dyn FnMut(&ExposedSeries) -> bool,
     series: Vec<ExposedSeries>,
     family: Option<Arc<MetricMetadata>>,
     /// The earlier families, by name.
@@ -123,15 +131,25 @@ struct SeriesParser<'a> {
     /// Whether a family got more metadata after some of its series.
     has_late_metadata: bool,
     /// The current family's series that belong together, keyed by their labels without name suffix and bound.
-    groups: HashMap<Box<str>, Vec<usize>>,
+    groups: HashMap<Box<str>, Group>,
 }
 
 impl Exposition {
     /// Returns the series up to the first invalid line, and the error for that line.
     pub(crate) fn series(&self, options: ParseOptions) -> (Vec<ExposedSeries>, anyhow::Result<()>) {
+        self.series_where(options, &mut |_| true)
+    }
+
+    /// Like [`Self::series`], but holds only the series that `keeps` accepts in memory.
+    pub(crate) fn series_where(
+        &self,
+        options: ParseOptions,
+        keeps: &mut dyn FnMut(&ExposedSeries) -> bool,
+    ) -> (Vec<ExposedSeries>, anyhow::Result<()>) {
         let mut parser = SeriesParser {
             exposition: self,
             options,
+            keeps,
             series: Vec::new(),
             family: None,
             families: HashMap::new(),
@@ -279,9 +297,17 @@ impl SeriesParser<'_> {
         };
         match suffix.zip(bound_name) {
             Some((suffix, bound_name)) => self.join(exposed, suffix, bound_name),
-            None => self.series.push(exposed),
+            None => _ = self.push(exposed),
         }
         Ok(())
+    }
+
+    /// Returns the index of the series, if it is kept.
+    fn push(&mut self, exposed: ExposedSeries) -> Option<usize> {
+        (self.keeps)(&exposed).then(|| {
+            self.series.push(exposed);
+            self.series.len() - 1
+        })
     }
 
     /// Adds a series of a family whose lines are related. Those lines differ in the label `bound_name`.
@@ -289,32 +315,39 @@ impl SeriesParser<'_> {
         let has_start_times = self.exposition.is_open_metrics && self.options.start_timestamps;
         let converts = bound_name == "le" && self.options.convert_classic_histograms;
         let Some(family) = self.family.as_ref().filter(|_| has_start_times || converts) else {
-            return self.series.push(exposed);
+            self.push(exposed);
+            return;
         };
         let mut labels = exposed.labels();
         let bound = labels.remove(bound_name).and_then(|text| text.parse().ok());
         labels.insert(METRIC_NAME.into(), family.metric.clone().into());
         let labels = encoded(&labels);
-        let group = self.groups.entry(labels.clone()).or_default();
         if has_start_times && suffix == "_created" {
-            return group.iter().for_each(|at| self.series[*at].related.start = Some(exposed.line));
+            for at in self.groups.get(&labels).into_iter().flat_map(|group| &group.members) {
+                self.series[*at].related.start = Some(exposed.line);
+            }
+            return;
         }
         if converts && ["_bucket", "_sum", "_count"].contains(&suffix) {
-            if group.is_empty() {
-                group.push(self.series.len());
-                self.series.push(ExposedSeries { labels, ..exposed.clone() });
+            if !self.groups.contains_key(&labels) {
+                let whole = self.push(ExposedSeries { labels: labels.clone(), ..exposed.clone() });
+                self.groups.insert(labels.clone(), Group { whole, members: Vec::from_iter(whole) });
             }
-            let whole = &mut self.series[group[0]].related;
-            if suffix == "_sum" {
-                whole.sum = Some(exposed.line);
-            } else {
-                whole.buckets.push((bound.unwrap_or(f64::INFINITY), exposed.line));
+            match self.groups[&labels].whole.map(|at| &mut self.series[at].related) {
+                Some(whole) if suffix == "_sum" => whole.sum = Some(exposed.line),
+                Some(whole) => whole.buckets.push((bound.unwrap_or(f64::INFINITY), exposed.line)),
+                None => {}
             }
             if !self.options.keep_classic_histograms {
                 return;
             }
         }
-        group.push(self.series.len());
-        self.series.push(exposed);
+        if let Some(at) = self.push(exposed) {
+            self.groups
+                .entry(labels)
+                .or_insert(Group { whole: Some(at), members: Vec::new() })
+                .members
+                .push(at);
+        }
     }
 }

@@ -35,6 +35,8 @@ const REPORT: [&str; 8] = [
 /// The number of report series that are always written. The others need `extra_scrape_metrics`.
 const DEFAULT_REPORT_LEN: usize = 5;
 const AHEAD_MS_MAX: i64 = 600_000;
+/// Before metric relabeling, a target may have this many times the limit on its series. Each still takes a little memory.
+const UNRELABELED_FACTOR: usize = 10;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Counts {
@@ -67,6 +69,12 @@ pub(super) struct Scraper<'a> {
 /// Resolves a configured limit, where 0 or `None` means unlimited.
 fn limit(configured: Option<usize>) -> usize {
     configured.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
+fn too_many_series(max: usize) -> anyhow::Error {
+    anyhow!(
+        "target exceeds the limit of {max} series: raise agent.series_limit (err-saturn-agent-series-limit)"
+    )
 }
 
 impl Scraper<'_> {
@@ -134,23 +142,22 @@ impl Scraper<'_> {
         time_ms: i64,
         progress: &mut Progress,
     ) -> anyhow::Result<Collection> {
-        let (job, mut exposition) = (self.job, Exposition::default());
+        let job = self.job;
+        let mut exposition = Exposition::default();
+        let factor = if job.metric_relabel_configs.is_empty() { 1 } else { UNRELABELED_FACTOR };
+        let exposed_max = self.series_max.saturating_mul(factor);
         let options = ParseOptions {
             native_histograms: job.scrape_native_histograms == Some(true),
             keep_classic_histograms: job.always_scrape_classic_histograms == Some(true),
             convert_classic_histograms: job.convert_classic_histograms_to_nhcb == Some(true),
             verbatim_bounds: job.normalize_le_and_quantile == Some(false),
             start_timestamps: true,
-            series_max: Some(self.series_max),
+            series_max: Some(exposed_max),
         };
         let read = exposition.parse(&body, syntax, options);
         // Building the series of a large target is the peak of the agent's memory usage.
         drop(body);
-        ensure!(
-            exposition.is_within_limit(options),
-            "target exceeds the limit of {} series: raise agent.series_limit (err-saturn-agent-series-limit)",
-            self.series_max
-        );
+        ensure!(exposition.is_within_limit(options), too_many_series(exposed_max));
         for (line, detail) in &mut exposition.details {
             detail.time_ms.take_if(|_| job.honor_timestamps == Some(false));
             if detail.time_ms > Some(time_ms + AHEAD_MS_MAX) {
@@ -163,7 +170,11 @@ impl Scraper<'_> {
                 cached
             }
             _ => {
-                let (series, parsed) = exposition.series(options);
+                let (series, parsed) = if exposition.values.len() > self.series_max {
+                    self.series_after_relabeling(&exposition, options, &mut progress.counts)
+                } else {
+                    exposition.series(options)
+                };
                 self.select_series(&exposition, series, progress).and(parsed).and(read)?;
                 let layout = Layout::new(
                     &exposition,
@@ -179,6 +190,30 @@ impl Scraper<'_> {
             collection.details.iter_mut().filter_map(|(_, detail)| detail.histogram.as_mut());
         histograms.try_for_each(|histogram| reduce_resolution(job, Arc::make_mut(histogram)))?;
         Ok(collection)
+    }
+
+    /// Like [`Exposition::series`], without the series that relabeling drops. Returns none if too many remain.
+    fn series_after_relabeling(
+        &self,
+        exposition: &Exposition,
+        options: ParseOptions,
+        counts: &mut Counts,
+    ) -> (Vec<ExposedSeries>, anyhow::Result<()>) {
+        let mut kept = 0;
+        let mut keeps = |one: &ExposedSeries| {
+            if kept > self.series_max {
+                return false;
+            }
+            let is_dropped = matches!(self.final_labels(one.labels()), Ok(None));
+            counts.scraped += usize::from(is_dropped);
+            kept += usize::from(!is_dropped);
+            !is_dropped
+        };
+        let (series, parsed) = exposition.series_where(options, &mut keeps);
+        if series.len() > self.series_max {
+            return (Vec::new(), Err(too_many_series(self.series_max)));
+        }
+        (series, parsed)
     }
 
     /// Relabels and validates the series of an exposition. Of two series with the same labels, the first is
@@ -320,6 +355,36 @@ mod tests {
             assert_eq!(collection.samples(), samples + DEFAULT_REPORT_LEN);
             assert!(outcome.map_or_else(|found| found.to_string().ends_with(error), |()| error.is_empty()));
         }
+    }
+
+    #[test]
+    fn the_series_limit_counts_after_relabeling() {
+        let settings = "{convert_classic_histograms_to_nhcb: true, \
+                        metric_relabel_configs: [{action: drop, source_labels: [noise], regex: .+}]}";
+        let job: Job = crate::config::parse(settings).unwrap();
+        let target =
+            Target::new(&job, &Labels::from_pairs([("__address__", "a:1")]).unwrap()).unwrap().unwrap();
+        let pool = DictionaryPool::default();
+        let mut scraper =
+            Scraper { job: &job, target: &target, source: 1, pool: &pool, series_max: 3, cached: None };
+        let mut scrape = |label_counts: [(&str, usize); 2]| {
+            let mut body = "# TYPE h histogram\n".to_owned();
+            for (label, count) in label_counts {
+                for at in 0..count {
+                    body += &format!(
+                        "h_bucket{{{label}=\"{at}\",le=\"+Inf\"}} 1\nh_sum{{{label}=\"{at}\"}} {at}\n"
+                    );
+                }
+            }
+            let (collection, outcome) =
+                scraper.collection(Ok((body.into(), ExpositionFormat::Classic)), 0, 0.0);
+            outcome.map(|()| collection.values).map_err(|error| error.to_string())
+        };
+
+        // The sums, and then `up`, the duration, and the counts of scraped, relabeled and added series.
+        assert_eq!(scrape([("noise", 12), ("a", 3)]), Ok(vec![0.0, 1.0, 2.0, 1.0, 0.0, 15.0, 3.0, 3.0]));
+        assert!(scrape([("noise", 5), ("a", 4)]).unwrap_err().contains("limit of 3 series"));
+        assert!(scrape([("noise", 15), ("a", 1)]).unwrap_err().contains("limit of 30 series"));
     }
 
     #[test]
