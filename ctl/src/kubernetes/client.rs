@@ -1,11 +1,12 @@
 //! A client of the Kubernetes API that uses the pod's service account.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use reqwest::header::{ACCEPT, CONTENT_TYPE};
-use reqwest::{RequestBuilder, StatusCode};
+use reqwest::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{RequestBuilder, Response, StatusCode};
+use saturn_formats::kubernetes::retry_delay;
 use saturn_tls::{ClientOptions, Trust};
 use serde_json::Value;
 
@@ -20,6 +21,8 @@ const METADATA_LIST: &str =
 pub(super) struct KubernetesClient {
     http: reqwest::Client,
     server: String,
+    /// The kubelet replaces the token regularly.
+    token_file: PathBuf,
 }
 
 impl KubernetesClient {
@@ -35,7 +38,8 @@ impl KubernetesClient {
         let tls = ClientOptions { trust, ..ClientOptions::default() }.build()?;
         let http =
             reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_backend_preconfigured(tls).build()?;
-        Ok(Self { http, server: format!("https://{host}:{port}") })
+        let token_file = Path::new(SERVICE_ACCOUNT).join("token");
+        Ok(Self { http, server: format!("https://{host}:{port}"), token_file })
     }
 
     /// Returns an object, or `None` if it does not exist.
@@ -110,9 +114,7 @@ impl KubernetesClient {
         request: RequestBuilder,
         expected: StatusCode,
     ) -> anyhow::Result<Option<Value>> {
-        // The kubelet replaces the token regularly.
-        let token = crate::read_password(&Path::new(SERVICE_ACCOUNT).join("token"))?;
-        let response = request.bearer_auth(token).send().await.context("cannot reach the Kubernetes API")?;
+        let response = self.send_with_retries(&request).await?;
         let status = response.status();
         if status == expected {
             return Ok(None);
@@ -127,5 +129,68 @@ impl KubernetesClient {
             );
         }
         Ok(Some(body.context("invalid response from the Kubernetes API")?))
+    }
+
+    async fn send_with_retries(&self, request: &RequestBuilder) -> anyhow::Result<Response> {
+        let mut retries = 0;
+        loop {
+            let attempt = request.try_clone().context("invalid request to the Kubernetes API")?;
+            let attempt = attempt.bearer_auth(crate::read_password(&self.token_file)?);
+            let response = attempt.send().await.context("cannot reach the Kubernetes API")?;
+
+            let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+            match retry_delay(response.status().as_u16(), retry_after.unwrap_or_default(), retries) {
+                Some(delay) => tokio::time::sleep(delay).await,
+                None => return Ok(response),
+            }
+            retries += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Throttles every other request, as `tooManyRequests` does in k8s.io/apiserver (`pkg/server/filters`).
+    async fn throttling_server(listener: TcpListener) -> anyhow::Result<()> {
+        for number in 0.. {
+            let mut connection = BufReader::new(listener.accept().await?.0);
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                ensure!(connection.read_line(&mut head).await? > 0);
+            }
+            let (status, body) = match number % 2 {
+                0 => ("429 Too Many Requests", "Too many requests, please try again later.".to_owned()),
+                _ if head.contains("continue=second") => ("200 OK", json!({"items": [2]}).to_string()),
+                _ => ("200 OK", json!({"metadata": {"continue": "second"}, "items": [1]}).to_string()),
+            };
+            let headers = format!("Retry-After: 0\r\nConnection: close\r\nContent-Length: {}", body.len());
+            connection.write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").as_bytes()).await?;
+            tokio::io::copy(&mut connection, &mut tokio::io::sink()).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn throttled_requests_are_repeated() -> anyhow::Result<()> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let token = tempfile::NamedTempFile::new()?;
+        std::fs::write(&token, "token")?;
+        let client = KubernetesClient {
+            http: reqwest::Client::builder().no_proxy().build()?,
+            server: format!("http://{}", listener.local_addr()?),
+            token_file: token.path().to_owned(),
+        };
+        tokio::spawn(throttling_server(listener));
+
+        assert_eq!(client.list("/api/v1/pods", "").await?, Some(vec![json!(1), json!(2)]));
+        assert!(client.create("/api/v1/secrets", &json!({})).await?);
+        client.patch("/api/v1/secrets/a", &json!({})).await?;
+        client.delete("/api/v1/secrets/a", &json!({})).await
     }
 }

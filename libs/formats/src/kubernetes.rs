@@ -1,4 +1,4 @@
-//! Kubernetes Events that tell the owner of an object why Saturn does not use it.
+//! Conventions of the Kubernetes API: retries, and Events that tell the owner of an object why Saturn does not use it.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -9,6 +9,21 @@ use serde_json::{Value, json};
 /// Kubernetes removes an Event after an hour, so a lasting problem is reported again.
 const REPEAT_AFTER: Duration = Duration::from_mins(30);
 const MESSAGE_CHARS_MAX: usize = 1000;
+/// As in client-go.
+const RETRIES_MAX: u32 = 10;
+const RETRY_SECONDS_MAX: u64 = 60;
+
+/// The time after which a request is to be repeated, if the API server has refused it only for the moment. The server has
+/// not acted on such a request, so this holds for all methods. `retry_after` is the header, or empty.
+pub fn retry_delay(status: u16, retry_after: &str, retries: u32) -> Option<Duration> {
+    let seconds: u64 = match status {
+        _ if retries >= RETRIES_MAX => return None,
+        429 => retry_after.parse().unwrap_or(1),
+        500.. => retry_after.parse().ok()?,
+        _ => return None,
+    };
+    Some(Duration::from_secs(seconds.min(RETRY_SECONDS_MAX)))
+}
 
 /// An Event, and the path to post it to. Its name is the same in all processes, so a conflict means that it exists.
 pub struct Warning {
@@ -77,5 +92,25 @@ mod tests {
         let reported =
             [(1, "a"), (1, "a"), (1, "b"), (2, "a")].map(|(generation, text)| is_reported(generation, text));
         assert_eq!(reported, [true, false, true, true]);
+    }
+
+    /// client-go decides this in `rest/with_retry.go`.
+    #[test]
+    fn only_temporary_refusals_are_repeated() {
+        for (status, header, retries, seconds) in [
+            (429, "8", 9, Some(8)),
+            (429, "", 0, Some(1)),
+            (429, "86400", 0, Some(60)),
+            (503, "2", 0, Some(2)),
+            (429, "1", 10, None),
+            (500, "", 0, None),
+            (403, "1", 0, None),
+        ] {
+            assert_eq!(
+                retry_delay(status, header, retries),
+                seconds.map(Duration::from_secs),
+                "{status} {header}"
+            );
+        }
     }
 }
