@@ -205,7 +205,9 @@ impl HttpClient {
         }
         let response: Value = json(response?).await?;
         let token = response["access_token"].as_str().context("response has no access_token")?;
-        let lifetime = Duration::from_secs(response["expires_in"].as_u64().unwrap_or(600).min(86_400));
+        // Some providers send the number as a string.
+        let seconds: u64 = scalar_string(&response["expires_in"]).parse().unwrap_or(600);
+        let lifetime = Duration::from_secs(seconds.min(86_400));
         Ok(cached.insert((token.to_owned(), Instant::now() + lifetime / 2)).0.clone())
     }
 }

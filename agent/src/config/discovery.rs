@@ -135,6 +135,9 @@ pub(crate) struct KubernetesSdConfig {
     /// Whether this entry comes from a remote configuration, which must never cause a program to run.
     #[serde(skip)]
     pub(crate) is_remote: bool,
+    /// Whether EndpointSlices yield only the addresses that an Endpoints object would have.
+    #[serde(skip)]
+    pub(crate) omits_terminating: bool,
     #[serde(skip)]
     pub(crate) http: HttpConfig,
 }

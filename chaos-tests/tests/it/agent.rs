@@ -7,6 +7,7 @@ mod discovery;
 mod encryption;
 mod fleet;
 mod host;
+mod monitors;
 mod partitions;
 mod pushed;
 mod scrapes;

@@ -4,6 +4,7 @@
 
 mod kubeconfig;
 mod objects;
+pub(crate) mod requests;
 mod roles;
 #[cfg(test)]
 mod tests;
@@ -12,8 +13,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use futures::future::try_join_all;
+use reqwest::{Response, StatusCode};
 use serde_json::Value;
 use tokio::sync::Notify;
 
@@ -28,6 +30,8 @@ use objects::{ObjectKey, Objects, Related};
 pub(crate) use roles::Candidate;
 
 pub(crate) const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// After this many attempts to resume a watch, the connection settings are read again.
+const RESUME_ATTEMPTS_MAX: u32 = 8;
 
 /// The objects of one kind in one namespace, or in all namespaces if `namespace` is empty.
 struct ResourceScope {
@@ -36,6 +40,13 @@ struct ResourceScope {
     address: HttpUrl,
     /// Whether the objects are those of one node, and therefore few.
     is_of_node: bool,
+}
+
+#[derive(PartialEq)]
+enum WatchEnd {
+    Resumable,
+    /// The server no longer has the changes since the last event.
+    Expired,
 }
 
 fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::Result<Vec<ResourceScope>> {
@@ -219,32 +230,70 @@ impl<'a> Informer<'a> {
         mut version: String,
     ) -> anyhow::Result<()> {
         loop {
-            let address = scope.address.clone().with_query(&[
-                ("watch", "true"),
-                ("allowWatchBookmarks", "true"),
-                ("resourceVersion", &version),
-            ]);
-            let request = client.get(&address).await?.timeout(WATCH_TIMEOUT);
-            let response = client::send(request).await.with_context(|| address.to_string())?;
-
-            let mut events = WatchEvents(response, Vec::new());
-            while let Ok(Some(mut event)) = events.next().await {
-                let object = event.get_mut("object").map(Value::take).unwrap_or_default();
-                version = scalar_string(&object["metadata"]["resourceVersion"]);
-                match event["type"].as_str() {
-                    Some("ADDED" | "MODIFIED") => self.objects.borrow_mut().insert(scope.kind, object),
-                    Some("DELETED") => self.objects.borrow_mut().remove(ObjectKey::of(scope.kind, &object)),
-                    Some("BOOKMARK") => {}
-                    _ if object["code"] == 410 => {
-                        version = self.list(client, scope).await?;
-                        break;
-                    }
-                    _ => bail!("watch of {address} failed: {}", object["message"]),
+            let response = self.open_watch(client, scope, &version).await?;
+            if response.status() == StatusCode::GONE {
+                version = self.list(client, scope).await?;
+            } else {
+                let response = requests::check(response).await.with_context(|| scope.address.to_string())?;
+                if self.apply_events(scope, response, &mut version).await? == WatchEnd::Expired {
+                    version = self.list(client, scope).await?;
                 }
-                self.received.notify_one();
             }
             tokio::time::sleep(WATCH_PAUSE).await;
         }
+    }
+
+    /// Waits for a server that is restarting or overloaded, because a new list would burden it more than the watch.
+    async fn open_watch(
+        &self,
+        client: &HttpClient,
+        scope: &ResourceScope,
+        version: &str,
+    ) -> anyhow::Result<Response> {
+        let query = [("watch", "true"), ("allowWatchBookmarks", "true"), ("resourceVersion", version)];
+        let address = scope.address.clone().with_query(&query);
+        for attempt in 1..=RESUME_ATTEMPTS_MAX {
+            let error = match requests::send(client.get(&address).await?.timeout(WATCH_TIMEOUT)).await {
+                Ok(response) if response.status() == StatusCode::TOO_MANY_REQUESTS => {
+                    anyhow!("server returned HTTP status {}", response.status())
+                }
+                Ok(response) => {
+                    if attempt > 1 {
+                        self.received.notify_one();
+                    }
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
+            self.sink.report(Err(error.context(scope.address.to_string())));
+            tokio::time::sleep((WATCH_PAUSE * attempt).mul_f64(0.5 + fastrand::f64())).await;
+        }
+        bail!("cannot resume the watch of {}", scope.address)
+    }
+
+    /// Applies the events of a watch to the cache, and advances `version` with them.
+    async fn apply_events(
+        &self,
+        scope: &ResourceScope,
+        response: Response,
+        version: &mut String,
+    ) -> anyhow::Result<WatchEnd> {
+        let mut events = WatchEvents(response, Vec::new());
+        while let Ok(Some(mut event)) = events.next().await {
+            let object = event.get_mut("object").map(Value::take).unwrap_or_default();
+            let next_version = scalar_string(&object["metadata"]["resourceVersion"]);
+            match event["type"].as_str() {
+                Some("ADDED" | "MODIFIED") => self.objects.borrow_mut().insert(scope.kind, object),
+                Some("DELETED") => self.objects.borrow_mut().remove(ObjectKey::of(scope.kind, &object)),
+                Some("BOOKMARK") => {}
+                _ if object["code"] == 410 => return Ok(WatchEnd::Expired),
+                _ if object["code"] == 429 => break,
+                _ => bail!("watch of {} failed: {}", scope.address, object["message"]),
+            }
+            *version = next_version;
+            self.received.notify_one();
+        }
+        Ok(WatchEnd::Resumable)
     }
 
     /// Rebuilds the targets of the objects that have changed, or that depend on one that has.
@@ -299,8 +348,7 @@ async fn list_page(client: &HttpClient, scope: &ResourceScope, next: &str) -> an
     let address = scope.address.clone().with_query(&query);
 
     let request = client.get(&address).await?.timeout(Duration::from_mins(1));
-    let response = client::send(request).await.with_context(|| scope.address.to_string())?;
-    client::json(response).await
+    requests::read(request).await.with_context(|| scope.address.to_string())
 }
 
 pub(super) async fn run(settings: &KubernetesSdConfig, sink: Sink<'_>) {

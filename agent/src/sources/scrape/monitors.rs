@@ -5,6 +5,7 @@
 //! (`monitors/standalone.rs`).
 
 mod catalog;
+mod ignored_fields;
 mod jobs;
 mod references;
 mod standalone;
@@ -154,9 +155,10 @@ impl TargetConsumer for JobsOfKind<'_> {
 fn discovery_job(settings: &MonitorsConfig, role: &str) -> anyhow::Result<Job> {
     let discovery =
         standalone::in_own_cluster(settings, json!({"role": role, "attach_metadata": {"node": true}}));
-    config::parse(
-        &json!({"job_name": format!("monitors/{role}"), "kubernetes_sd_configs": [discovery]}).to_string(),
-    )
+    let settings = json!({"job_name": format!("monitors/{role}"), "kubernetes_sd_configs": [discovery]});
+    let mut job: Job = config::parse(&settings.to_string())?;
+    job.kubernetes_sd_configs[0].omits_terminating = true;
+    Ok(job)
 }
 
 fn informer<'a>(

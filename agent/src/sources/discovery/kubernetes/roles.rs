@@ -72,7 +72,7 @@ pub(super) fn targets(settings: &KubernetesSdConfig, object: &Value, objects: &R
         Role::Pod => pod(meta, object, objects, attach),
         Role::Service => service(meta, object),
         Role::Endpoints => endpoints(meta, object, objects, attach),
-        Role::EndpointSlice => endpoint_slice(meta, object, objects, attach),
+        Role::EndpointSlice => endpoint_slice(meta, object, objects, settings),
         Role::Ingress => ingress(meta, object),
         Role::Namespace | Role::ReplicaSet | Role::Job => Vec::new(),
     }
@@ -296,7 +296,7 @@ fn endpoint_slice(
     mut shared: MetaLabels,
     slice: &Value,
     objects: &Related<'_>,
-    attach: &AttachMetadata,
+    settings: &KubernetesSdConfig,
 ) -> Vec<Labels> {
     let mut backends = Vec::new();
     add_object_labels(&mut shared, "endpointslice", slice);
@@ -310,6 +310,11 @@ fn endpoint_slice(
         add_service_labels(&mut shared, service);
     }
     for endpoint in items(&slice["endpoints"]) {
+        // With `publishNotReadyAddresses`, a terminating pod stays ready, and stays in the Endpoints object.
+        let conditions = &endpoint["conditions"];
+        if settings.omits_terminating && conditions["terminating"] == true && conditions["ready"] != true {
+            continue;
+        }
         for port in items(&slice["ports"]) {
             let mut meta = shared.clone();
             meta.copy("endpointslice_port_", port, &PORT);
@@ -333,7 +338,7 @@ fn endpoint_slice(
             }));
         }
     }
-    with_pods(&shared, backends, objects, attach)
+    with_pods(&shared, backends, objects, &settings.attach_metadata)
 }
 
 fn ingress(mut meta: MetaLabels, ingress: &Value) -> Vec<Labels> {

@@ -1,6 +1,6 @@
-//! Reads the objects of the Prometheus Operator, and tells their owners about those that are not scraped.
+//! Reads the objects of the Prometheus Operator, and tells their owners about the objects and fields that have no effect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use saturn_formats::kubernetes::{Warning, Warnings};
@@ -8,10 +8,11 @@ use serde_json::Value;
 
 use super::jobs::{MonitorJob, MonitorKind, full_name};
 use super::references::References;
-use super::standalone;
+use super::{ignored_fields, standalone};
 use crate::client::{self, HttpClient, scalar_string};
 use crate::config::agent::MonitorsConfig;
 use crate::config::units::HttpUrl;
+use crate::sources::discovery::kubernetes::requests;
 
 /// The definitions of all jobs, by name.
 pub(super) type Definitions = BTreeMap<String, anyhow::Result<MonitorJob>>;
@@ -39,6 +40,15 @@ impl ObjectKind {
         }
     }
 
+    fn ignored_fields(self, spec: &Value) -> BTreeSet<String> {
+        match self {
+            Self::ServiceMonitor | Self::PodMonitor => ignored_fields::of_monitor(spec),
+            Self::Probe => ignored_fields::of_probe(spec),
+            Self::ScrapeConfig => ignored_fields::of_scrape_config(spec),
+            Self::AlertmanagerConfig => BTreeSet::new(),
+        }
+    }
+
     fn reason_to_ignore(self, settings: &MonitorsConfig) -> Option<&'static str> {
         match self {
             Self::Probe if !settings.probes => {
@@ -62,7 +72,8 @@ pub(super) struct Catalog<'a> {
     server: HttpUrl,
     /// The object of each job.
     owners: BTreeMap<String, Rc<Value>>,
-    ignored: Vec<(Rc<Value>, &'static str)>,
+    /// The objects that are ignored in whole or in part, with the reason.
+    ignored: Vec<(Rc<Value>, String)>,
 }
 
 impl<'a> Catalog<'a> {
@@ -79,11 +90,16 @@ impl<'a> Catalog<'a> {
                 // The agent may have no permission for a kind that it does not use.
                 let objects =
                     if settings.events { self.objects(kind).await.unwrap_or_default() } else { Vec::new() };
-                self.ignored.extend(objects.into_iter().map(|object| (object, reason)));
+                self.ignored.extend(objects.into_iter().map(|object| (object, reason.to_owned())));
                 continue;
             }
 
             for object in self.objects(kind).await? {
+                let fields = Vec::from_iter(kind.ignored_fields(&object["spec"])).join(", ");
+                if !fields.is_empty() {
+                    self.ignored.push((Rc::clone(&object), format!("Saturn ignores these fields: {fields}")));
+                }
+
                 let namespace = scalar_string(&object["metadata"]["namespace"]);
                 let label = settings.namespace_label.as_ref().filter(|_| !settings.trusts(&namespace));
                 for (name, mut job) in jobs_of(settings, kind, &object, &mut references).await {
@@ -104,7 +120,7 @@ impl<'a> Catalog<'a> {
         let address =
             address.with_query(&[("labelSelector", &self.settings.selector), ("resourceVersion", "0")]);
         let request = self.client.get(&address).await?.timeout(client::TIMEOUT);
-        let response = request.send().await.map_err(client::root_cause)?;
+        let response = requests::send(request).await?;
 
         let mut list: Value = match response.status().as_u16() {
             200 => client::json(response).await?,
@@ -120,20 +136,22 @@ impl<'a> Catalog<'a> {
             .collect())
     }
 
-    /// Creates Events for the ignored objects, and for the problems of jobs by name.
+    /// Creates Events for the ignored objects and fields, and for the problems of jobs by name.
     pub(super) async fn report(
         &self,
         problems: &[(String, String)],
         warnings: &mut Warnings,
     ) -> anyhow::Result<()> {
-        let ignored =
-            self.ignored.iter().map(|(object, reason)| (object, "NotSupported", (*reason).to_owned()));
-        let invalid = problems.iter().filter_map(|(job, problem)| {
-            Some((self.owners.get(job)?, "InvalidConfiguration", format!("{job}: {problem}")))
-        });
-
-        for (object, reason, message) in ignored.chain(invalid).filter(|_| self.settings.events) {
-            if let Some(warning) = warnings.next("saturn-agent", object, reason, &message) {
+        for (object, message) in &self.ignored {
+            if let Some(warning) = warnings.next("saturn-agent", object, "NotSupported", message) {
+                tracing::warn!(object = full_name(object), "{message}");
+                self.post(&warning).await?;
+            }
+        }
+        for (job, problem) in problems {
+            let Some(object) = self.owners.get(job) else { continue };
+            let message = format!("{job}: {problem}");
+            if let Some(warning) = warnings.next("saturn-agent", object, "InvalidConfiguration", &message) {
                 self.post(&warning).await?;
             }
         }
@@ -141,9 +159,12 @@ impl<'a> Catalog<'a> {
     }
 
     async fn post(&self, warning: &Warning) -> anyhow::Result<()> {
+        if !self.settings.events {
+            return Ok(());
+        }
         let request = self.client.post(&self.server.join_path(&warning.path)).await?.timeout(client::TIMEOUT);
         let request = request.header("Content-Type", "application/json").body(warning.event.to_string());
-        let response = request.send().await.map_err(client::root_cause)?;
+        let response = requests::send(request).await?;
 
         // Another agent of the group may have been first.
         let is_stored = response.status().is_success() || response.status() == 409;
@@ -163,9 +184,13 @@ async fn jobs_of(
         ObjectKind::PodMonitor => MonitorKind::Pod,
         ObjectKind::Probe => {
             let name = format!("probe/{}", full_name(object));
-            let http = references.http_config(object, &object["spec"]).await;
-            return [(name.clone(), http.and_then(|http| standalone::probe(settings, name, object, http)))]
-                .into();
+            let job = async {
+                let mut http = references.http_config(object, &object["spec"]).await?;
+                http.extend(references.http_config(object, &object["spec"]["prober"]).await?);
+                standalone::probe(settings, name.clone(), object, http)
+            };
+            let job = job.await;
+            return [(name, job)].into();
         }
         ObjectKind::ScrapeConfig => {
             let name = format!("scrapeConfig/{}", full_name(object));

@@ -11,17 +11,16 @@ use crate::exposition::sanitized;
 
 pub(super) const META: &str = "__meta_kubernetes_";
 /// The keys of an endpoint that a job has too, in snake case.
-const ENDPOINT_KEYS: [&str; 7] = [
+pub(super) const ENDPOINT_KEYS: [&str; 6] = [
     "scrapeTimeout",
     "params",
     "honorLabels",
     "honorTimestamps",
     "trackTimestampsStaleness",
     "followRedirects",
-    "proxyUrl",
 ];
 /// Likewise for an object's `spec`.
-const SPEC_KEYS: [&str; 12] = [
+pub(super) const SPEC_KEYS: [&str; 15] = [
     "sampleLimit",
     "targetLimit",
     "labelLimit",
@@ -32,7 +31,10 @@ const SPEC_KEYS: [&str; 12] = [
     "fallbackScrapeProtocol",
     "scrapeNativeHistograms",
     "scrapeClassicHistograms",
+    "convertClassicHistogramsToNHCB",
     "nativeHistogramBucketLimit",
+    "nativeHistogramMinBucketFactor",
+    "extraScrapeMetrics",
     "keepDroppedTargets",
 ];
 
@@ -52,7 +54,8 @@ pub(super) fn text(value: &Value) -> Option<String> {
 }
 
 pub(super) fn snake_case(key: &str) -> String {
-    key.chars()
+    key.replace("NHCB", "Nhcb")
+        .chars()
         .flat_map(|next| {
             next.is_ascii_uppercase().then_some('_').into_iter().chain([next.to_ascii_lowercase()])
         })
@@ -184,6 +187,19 @@ pub(super) fn copy_settings(spec: &Value, endpoint: &Value, job: &mut Map<String
         job.extend(set.filter(|(_, value)| value != ""));
     }
     job.entry("fallback_scrape_protocol").or_insert(json!("PrometheusText0.0.4"));
+    if let Some(factor) = job.get_mut("native_histogram_min_bucket_factor")
+        && let Some(number) = factor.as_str().and_then(quantity)
+    {
+        *factor = number.into();
+    }
+}
+
+/// Parses a small quantity of Kubernetes, which spells 1.1 as `1100m`.
+fn quantity(text: &str) -> Option<f64> {
+    let scaled = [("m", "e-3"), ("u", "e-6"), ("n", "e-9")]
+        .into_iter()
+        .find_map(|(suffix, exponent)| Some([text.strip_suffix(suffix)?, exponent].concat()));
+    scaled.as_deref().unwrap_or(text).parse().ok()
 }
 
 /// The first rule of every job.
@@ -389,5 +405,18 @@ mod tests {
             "http://10.0.0.1/metrics container=c endpoint=80 instance=10.0.0.1:80 job=shop/m namespace=b";
         assert_eq!(scraped(MonitorKind::Pod, &spec, &target).as_deref(), Some(expected));
         assert_eq!(scraped(MonitorKind::Pod, &spec, &target[..2]), None);
+    }
+
+    #[test]
+    fn histogram_settings_are_passed_on() {
+        for factor in [json!("1100m"), json!("1.1"), json!(1.1)] {
+            let spec = json!({"nativeHistogramMinBucketFactor": factor, "convertClassicHistogramsToNHCB": true, "extraScrapeMetrics": true});
+            let mut settings = Map::new();
+            copy_settings(&spec, &json!({}), &mut settings);
+
+            let job: Job = crate::config::parse(&Value::Object(settings).to_string()).unwrap();
+            assert_eq!(job.native_histogram_min_bucket_factor, 1.1);
+            assert_eq!([job.convert_classic_histograms_to_nhcb, job.extra_scrape_metrics], [Some(true); 2]);
+        }
     }
 }

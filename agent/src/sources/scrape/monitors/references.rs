@@ -4,6 +4,7 @@
 //! its own namespace, and needs the operator's permission for those and for the agent's files.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -12,7 +13,7 @@ use serde_json::{Map, Value, json};
 use crate::client::{self, HttpClient, scalar_string};
 use crate::config::agent::MonitorsConfig;
 use crate::config::units::HttpUrl;
-use crate::sources::discovery::kubernetes::SERVICE_ACCOUNT_DIR;
+use crate::sources::discovery::kubernetes::{SERVICE_ACCOUNT_DIR, requests};
 
 /// How the value of a field is used.
 #[derive(Clone, Copy)]
@@ -22,10 +23,12 @@ enum Field {
     /// The name and key of a Secret.
     Secret,
     ConfigMap,
+    /// Lists of Secrets, by the name of a header.
+    Headers,
 }
 
 /// The path of each field in an endpoint, and the path of its setting in a job.
-const FIELDS: [(&str, Field, &str); 23] = [
+const CREDENTIALS: [(&str, Field, &str); 13] = [
     ("/bearerTokenFile", Field::File, "bearer_token_file"),
     ("/bearerTokenSecret", Field::Secret, "bearer_token"),
     ("/tokenRef", Field::Secret, "token"),
@@ -39,6 +42,13 @@ const FIELDS: [(&str, Field, &str); 23] = [
     ("/oauth2/tokenUrl", Field::Plain, "oauth2.token_url"),
     ("/oauth2/scopes", Field::Plain, "oauth2.scopes"),
     ("/oauth2/endpointParams", Field::Plain, "oauth2.endpoint_params"),
+];
+/// Likewise for the fields that both an endpoint and its `oauth2` have.
+const CONNECTION: [(&str, Field, &str); 16] = [
+    ("/proxyUrl", Field::Plain, "proxy_url"),
+    ("/noProxy", Field::Plain, "no_proxy"),
+    ("/proxyFromEnvironment", Field::Plain, "proxy_from_environment"),
+    ("/proxyConnectHeader", Field::Headers, "proxy_connect_header"),
     ("/tlsConfig/ca/secret", Field::Secret, "tls_config.ca"),
     ("/tlsConfig/ca/configMap", Field::ConfigMap, "tls_config.ca"),
     ("/tlsConfig/cert/secret", Field::Secret, "tls_config.cert"),
@@ -49,11 +59,26 @@ const FIELDS: [(&str, Field, &str); 23] = [
     ("/tlsConfig/keyFile", Field::File, "tls_config.key_file"),
     ("/tlsConfig/serverName", Field::Plain, "tls_config.server_name"),
     ("/tlsConfig/insecureSkipVerify", Field::Plain, "tls_config.insecure_skip_verify"),
+    ("/tlsConfig/minVersion", Field::Plain, "tls_config.min_version"),
+    ("/tlsConfig/maxVersion", Field::Plain, "tls_config.max_version"),
 ];
+
+static FIELDS: LazyLock<Vec<(String, Field, String)>> = LazyLock::new(|| {
+    let own = CREDENTIALS.into_iter().chain(CONNECTION);
+    let own = own.map(|(pointer, field, setting)| (pointer.to_owned(), field, setting.to_owned()));
+    let of_oauth2 = CONNECTION
+        .map(|(pointer, field, setting)| (format!("/oauth2{pointer}"), field, format!("oauth2.{setting}")));
+    own.chain(of_oauth2).collect()
+});
+
+/// The paths of the fields that [`References::http_config`] handles.
+pub(super) fn http_paths() -> impl Iterator<Item = &'static str> {
+    FIELDS.iter().map(|(pointer, ..)| &pointer[1..])
+}
 
 /// Whether [`References::http_config`] handles this key.
 pub(super) fn is_http_key(key: &str) -> bool {
-    FIELDS.iter().any(|(pointer, ..)| pointer.split('/').nth(1) == Some(key))
+    http_paths().any(|path| path.split('/').next() == Some(key))
 }
 
 /// Reads each Secret and ConfigMap at most once.
@@ -76,13 +101,14 @@ impl<'a> References<'a> {
         endpoint: &Value,
     ) -> anyhow::Result<Map<String, Value>> {
         let (namespace, mut job) = (scalar_string(&object["metadata"]["namespace"]), json!({}));
-        for (pointer, field, setting) in FIELDS {
+        for (pointer, field, setting) in FIELDS.iter() {
             let Some(value) = endpoint.pointer(pointer) else { continue };
             let key = || pointer[1..].replace('/', ".");
             let value = match field {
-                Field::Plain => value.clone(),
                 // The API server fills in empty references.
-                Field::File if value == "" => continue,
+                Field::Plain | Field::File if value == "" => continue,
+                Field::Plain => value.clone(),
+                Field::Headers => self.headers(&namespace, value).await.with_context(key)?,
                 Field::Secret | Field::ConfigMap if value["name"].as_str().is_none_or(str::is_empty) => {
                     continue;
                 }
@@ -96,12 +122,24 @@ impl<'a> References<'a> {
                     value.clone()
                 }
                 Field::Secret | Field::ConfigMap => {
-                    self.read(field, &namespace, value).await.with_context(key)?.into()
+                    self.read(*field, &namespace, value).await.with_context(key)?.into()
                 }
             };
             *setting.split('.').fold(&mut job, |job, key| &mut job[key]) = value;
         }
         Ok(job.as_object().cloned().unwrap_or_default())
+    }
+
+    async fn headers(&mut self, namespace: &str, references: &Value) -> anyhow::Result<Value> {
+        let mut headers = Map::new();
+        for (name, secrets) in references.as_object().into_iter().flatten() {
+            let mut values = Vec::new();
+            for secret in secrets.as_array().into_iter().flatten() {
+                values.push(self.read(Field::Secret, namespace, secret).await?);
+            }
+            headers.insert(name.clone(), values.into());
+        }
+        Ok(headers.into())
     }
 
     async fn read(&mut self, field: Field, namespace: &str, reference: &Value) -> anyhow::Result<String> {
@@ -120,8 +158,8 @@ impl<'a> References<'a> {
         );
         if !self.objects.contains_key(&path) {
             let request = self.client.get(&self.server.join_path(&path)).await?.timeout(client::TIMEOUT);
-            let response = client::send(request).await.with_context(|| format!("cannot read {name}"))?;
-            self.objects.insert(path.clone(), client::json(response).await?);
+            let object = requests::read(request).await.with_context(|| format!("cannot read {name}"))?;
+            self.objects.insert(path.clone(), object);
         }
         let text = self.objects[&path]["data"][&key]
             .as_str()
@@ -157,6 +195,11 @@ mod tests {
         assert_eq!(resolve(true, password("a")).await, r#"{"basic_auth":{"password":"c"}}"#);
         assert!(resolve(false, password("a")).await.contains("basicAuth.password: reading Secrets"));
         assert!(resolve(true, password("../../other/secrets/a")).await.contains("invalid name"));
+        let proxy =
+            json!({"noProxy": "a", "proxyUrl": "", "proxyConnectHeader": {"X": [{"name": "a", "key": "b"}]}});
+        let converted = r#"{"no_proxy":"a","proxy_connect_header":{"X":["c"]}}"#;
+        assert_eq!(resolve(true, proxy.clone()).await, converted);
+        assert_eq!(resolve(true, json!({"oauth2": proxy})).await, format!(r#"{{"oauth2":{converted}}}"#));
         let token = json!({"bearerTokenFile": format!("{SERVICE_ACCOUNT_DIR}/token")});
         assert!(
             resolve(true, token.clone()).await.starts_with("bearerTokenFile needs agent.monitors.read_files")

@@ -18,14 +18,13 @@ const DISCOVERIES: [(&str, &str); 6] = [
     ("kubernetesSDConfigs", "kubernetes_sd_configs"),
 ];
 /// The keys of a discovery that are copied. Others could name the agent's files.
-const DISCOVERY_KEYS: [&str; 26] = [
+const DISCOVERY_KEYS: [&str; 25] = [
     "targets",
     "labels",
     "files",
     "url",
     "refreshInterval",
     "followRedirects",
-    "proxyUrl",
     "names",
     "type",
     "port",
@@ -75,6 +74,7 @@ pub(super) fn in_own_cluster(settings: &MonitorsConfig, mut discovery: Value) ->
     discovery
 }
 
+/// `http` has the HTTP settings of the object and of its prober.
 pub(super) fn probe(
     settings: &MonitorsConfig,
     name: String,
@@ -95,7 +95,6 @@ pub(super) fn probe(
     job.insert("scrape_interval".into(), json!(text(&spec["interval"])));
     job.insert("metrics_path".into(), text(&prober["path"]).unwrap_or("/probe".into()).into());
     job.insert("scheme".into(), lowercase(&prober["scheme"]));
-    job.extend(text(&prober["proxyUrl"]).map(|url| ("proxy_url".to_owned(), url.into())));
 
     let listed = &spec["targets"]["staticConfig"];
     let ingress = &spec["targets"]["ingress"];
@@ -169,6 +168,11 @@ fn ingress_labels() -> [Value; 4] {
     ]
 }
 
+/// Whether a key of a ScrapeConfig lists discoveries.
+pub(super) fn is_discovery(key: &str) -> bool {
+    key.ends_with("SDConfigs") || key == "staticConfigs"
+}
+
 pub(super) async fn scrape_config(
     settings: &MonitorsConfig,
     name: String,
@@ -183,8 +187,11 @@ pub(super) async fn scrape_config(
     job.insert("metrics_path".into(), json!(text(&spec["metricsPath"])));
     job.insert("scheme".into(), lowercase(&spec["scheme"]));
     job.insert("enable_compression".into(), spec["enableCompression"].clone());
+    job.insert("metric_name_validation_scheme".into(), lowercase(&spec["nameValidationScheme"]));
+    let escaping = &spec["nameEscapingScheme"];
+    let escaping = if escaping == "AllowUTF8" { json!("allow-utf-8") } else { lowercase(escaping) };
+    job.insert("metric_name_escaping_scheme".into(), escaping);
 
-    let is_discovery = |key: &str| key.ends_with("SDConfigs") || key == "staticConfigs";
     for (key, entries) in spec.as_object().into_iter().flatten().filter(|(key, _)| is_discovery(key)) {
         if items(entries).next().is_none() {
             continue;
@@ -241,7 +248,7 @@ fn discovery(
 
     // A proxy or another authority would get the agent's token.
     for key in entry.as_object().into_iter().flat_map(Map::keys) {
-        ensure!(!is_http_key(key) && key != "proxyUrl", "{key} is not supported");
+        ensure!(!is_http_key(key), "{key} is not supported");
     }
     Ok(in_own_cluster(settings, converted.into()))
 }
