@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseProducer, BaseRecord, DefaultProducerContext, Producer as _};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
@@ -164,6 +165,31 @@ async fn three_consumers_lose_and_repeat_nothing_through_rebalances_outages_and_
     wait_for_value(&shop, "sum(count_over_time(number[1h]))", "600").await?;
     wait_for_value(&shop, "sum(sum_over_time(number[1h]))", &(0..600).sum::<u32>().to_string()).await?;
     wait_for_value(&shop, "sum(last_over_time(orders_total[1h]))", "600").await?;
+    cluster.finish().await
+}
+
+/// A broker stores the name of a header as it comes (`DefaultRecord.java` in Kafka).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_header_name_may_be_any_bytes() -> Result<()> {
+    let brokers = Brokers::start()?;
+    let mut sources = brokers.sources("text");
+    sources["kafka"][0]["tenants"] = json!(["mail"]);
+    let cluster = cluster_with(&[sources]).await?;
+
+    let latin_1 = std::hint::black_box(b"r\xe9gion");
+    #[expect(unsafe_code, reason = "the crate's producer takes only text")]
+    // SAFETY: the producer only copies the bytes.
+    let key = unsafe { str::from_utf8_unchecked(latin_1) };
+    let headers = OwnedHeaders::new()
+        .insert(Header { key, value: Some("eu") })
+        .insert(Header { key: "empty", value: None::<&str> })
+        .insert(Header { key: "X-Scope-OrgID", value: Some("mail") });
+    let producer: BaseProducer = brokers.settings().create()?;
+    let record = BaseRecord::<(), _>::to(TOPIC).payload("odd 1\n").headers(headers);
+    producer.send(record).map_err(|(error, _)| error)?;
+    producer.flush(LIMIT)?;
+
+    wait_for_value(&cluster.endpoint(0, "mail"), "odd", "1").await?;
     cluster.finish().await
 }
 

@@ -1,9 +1,13 @@
 //! Decodes Kafka records, and stores their samples.
 
 use std::collections::HashMap;
+use std::ffi::CStr;
+use std::{ptr, slice};
 
 use anyhow::ensure;
-use rdkafka::message::{BorrowedMessage, Headers as _, Message as _};
+use rdkafka::bindings::{rd_kafka_header_get_all, rd_kafka_message_headers};
+use rdkafka::message::{BorrowedMessage, Message as _};
+use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
 use saturn_formats::decoders::isolation::TENANT_HEADERS;
 use saturn_formats::decoders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
 use saturn_model::{MemoryPool, TenantId};
@@ -22,21 +26,48 @@ pub(super) struct Record {
     timestamp_ms: Option<i64>,
     key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
-    headers: Vec<(String, Vec<u8>)>,
+    headers: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// The names and values of the headers that have a value.
+#[expect(unsafe_code, reason = "the crate's own iterator panics on a name that is not UTF-8")]
+fn headers_of(message: &BorrowedMessage<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut list = ptr::null_mut();
+    // SAFETY: the message is alive, and owns the list.
+    if unsafe { rd_kafka_message_headers(message.ptr(), &raw mut list) } != NO_ERROR {
+        return Vec::new();
+    }
+
+    let mut headers = Vec::new();
+    for index in 0.. {
+        let mut name = ptr::null();
+        let mut value = ptr::null();
+        let mut bytes = 0;
+        // SAFETY: the list is valid, and an index beyond its end gives an error.
+        if unsafe { rd_kafka_header_get_all(list, index, &raw mut name, &raw mut value, &raw mut bytes) }
+            != NO_ERROR
+        {
+            break;
+        }
+        if !value.is_null() {
+            // SAFETY: the name ends with a zero byte, and the value has this length.
+            let (name, value) =
+                unsafe { (CStr::from_ptr(name), slice::from_raw_parts(value.cast::<u8>(), bytes)) };
+            headers.push((name.to_bytes().to_vec(), value.to_vec()));
+        }
+    }
+    headers
 }
 
 impl Record {
     pub(super) fn of(message: &BorrowedMessage<'_>) -> Self {
-        let headers = message.headers().into_iter().flat_map(|headers| headers.iter());
         Self {
             partition: message.partition(),
             offset: message.offset(),
             timestamp_ms: message.timestamp().to_millis().filter(|ms| *ms > 0),
             key: message.key().map(Vec::from),
             value: message.payload().map(Vec::from),
-            headers: headers
-                .filter_map(|header| Some((header.key.to_owned(), header.value?.to_vec())))
-                .collect(),
+            headers: headers_of(message),
         }
     }
 
@@ -45,7 +76,7 @@ impl Record {
     }
 
     fn header(&self, name: &str) -> Option<&[u8]> {
-        self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| &value[..])
+        self.headers.iter().find(|(key, _)| key == name.as_bytes()).map(|(_, value)| &value[..])
     }
 
     fn position(&self) -> String {
@@ -178,7 +209,7 @@ mod tests {
                 timestamp_ms: None,
                 key: Some(key.into()),
                 value: None,
-                headers: Vec::from_iter(header.map(|tenant| ("X-Scope-OrgID".to_owned(), tenant.into()))),
+                headers: Vec::from_iter(header.map(|tenant| ("X-Scope-OrgID".into(), tenant.into()))),
             };
             tenant_of(&serde_json::from_value(config).unwrap(), &record).ok().map(|tenant| tenant.to_string())
         };
