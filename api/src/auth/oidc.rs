@@ -8,9 +8,9 @@ use oauth2::basic::{
 };
 use oauth2::url::Url;
 use oauth2::{
-    AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet,
-    ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
-    StandardRevocableToken, StandardTokenResponse, TokenResponse as _, TokenUrl,
+    AccessToken, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet,
+    HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken, Scope,
+    StandardRevocableToken, TokenResponse, TokenUrl,
 };
 use saturn_ring::SESSION_LIFETIME_MS_MAX;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -90,17 +90,40 @@ pub(crate) struct SignInAttempt {
     pub(crate) is_renewal: bool,
 }
 
-/// The additional field of the token response that identifies the user.
+/// The fields of the token response that Saturn uses. Providers differ in the types of the others.
 #[derive(Debug, Serialize, Deserialize)]
-struct IdToken {
+struct Tokens {
+    access_token: AccessToken,
     id_token: String,
 }
 
-impl ExtraTokenFields for IdToken {}
+impl TokenResponse for Tokens {
+    type TokenType = BasicTokenType;
+
+    fn access_token(&self) -> &AccessToken {
+        &self.access_token
+    }
+
+    fn token_type(&self) -> &BasicTokenType {
+        &BasicTokenType::Bearer
+    }
+
+    fn expires_in(&self) -> Option<Duration> {
+        None
+    }
+
+    fn refresh_token(&self) -> Option<&RefreshToken> {
+        None
+    }
+
+    fn scopes(&self) -> Option<&Vec<Scope>> {
+        None
+    }
+}
 
 type Client = oauth2::Client<
     BasicErrorResponse,
-    StandardTokenResponse<IdToken, BasicTokenType>,
+    Tokens,
     BasicTokenIntrospectionResponse,
     StandardRevocableToken,
     BasicRevocationErrorResponse,
@@ -225,7 +248,7 @@ impl OidcProvider {
         let request = request.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier));
         let response = request.request_async(&send).await;
         let response = response.map_err(|error| ProviderError::NoToken(error.into()))?;
-        let mut claims = self.issuer.verify(&response.extra_fields().id_token).await?;
+        let mut claims = self.issuer.verify(&response.id_token).await?;
         if claims.strings("nonce") != [attempt.nonce] {
             return Err(ProviderError::WrongNonce);
         }
@@ -260,4 +283,17 @@ async fn send(client: reqwest::Client, request: HttpRequest) -> Result<HttpRespo
     *response.headers_mut() = received.headers().clone();
     *response.body_mut() = received.bytes().await?.into();
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The endpoints v1.0 of Entra ID send all numbers as strings.
+    #[test]
+    fn unused_fields_of_the_token_response_may_have_any_type() {
+        let text = r#"{"access_token": "a", "id_token": "b", "expires_in": "3599", "scope": ["openid"]}"#;
+        let tokens: Tokens = serde_json::from_str(text).unwrap();
+        assert_eq!([tokens.access_token().secret(), &tokens.id_token], ["a", "b"]);
+    }
 }

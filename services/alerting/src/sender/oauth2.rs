@@ -29,11 +29,9 @@ impl Attempt<'_> {
                 response.status
             ))
         })?;
-        Ok(self.sender.tokens.insert(
-            &key,
-            token.to_owned(),
-            json["expires_in"].as_u64().unwrap_or(LIFETIME_SECONDS),
-        ))
+        // Some providers send the number as a string.
+        let seconds = json["expires_in"].as_u64().or_else(|| json["expires_in"].as_str()?.parse().ok());
+        Ok(self.sender.tokens.insert(&key, token.to_owned(), seconds.unwrap_or(LIFETIME_SECONDS)))
     }
 
     async fn request_token(&self, oauth2: &OAuth2) -> Result<ReceiverResponse, SendError> {
