@@ -16,6 +16,8 @@ use super::response::{Warnings, json_response, to_json};
 
 /// Maximum `Retry-After` of an overloaded node, in seconds.
 const WAIT_SECONDS_MAX: u64 = 4;
+/// The `WWW-Authenticate` header of a 401.
+pub(crate) const CHALLENGE: HeaderValue = HeaderValue::from_static(r#"Basic realm="Saturn""#);
 
 /// An error response of the HTTP API.
 #[derive(Clone, Debug)]
@@ -220,7 +222,7 @@ impl IntoResponse for ApiError {
         let headers = response.headers_mut();
         headers.extend(wait_seconds.map(|seconds| (RETRY_AFTER, HeaderValue::from(seconds))));
         if self.status == StatusCode::UNAUTHORIZED {
-            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="Saturn""#));
+            headers.insert(WWW_AUTHENTICATE, CHALLENGE);
         }
         response
     }

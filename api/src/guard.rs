@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use saturn_model::{TenantSelector, shorten_message};
 use saturn_proto::audit::AuditEntry;
@@ -20,9 +21,12 @@ use crate::auth::permission::Permission;
 use crate::auth::tenant::{ResolvedTenants, Tenant};
 use crate::auth::{sign_in, tenant};
 use crate::client::client_address;
-use crate::error::ApiError;
+use crate::error::{ApiError, CHALLENGE};
 use crate::form::FormUsed;
 use crate::limits::Limiter;
+
+/// Builds the response to a denied request with these headers.
+pub(crate) type DenialFormat = fn(&HeaderMap, ApiError) -> Response;
 
 /// The settings of this step for one group of routes.
 pub(crate) struct Guard {
@@ -30,6 +34,7 @@ pub(crate) struct Guard {
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) permission: Permission,
     pub(crate) admits_suspended: bool,
+    pub(crate) denial_format: DenialFormat,
 }
 
 impl Guard {
@@ -41,10 +46,8 @@ impl Guard {
             Ok(identity) => match self.authorize(&identity.0, parts).await {
                 Err(error) => (Some(identity), error),
                 Ok(grant) => {
-                    return self
-                        .resolve_tenants(parts, identity, &grant)
-                        .await
-                        .map_err(ApiError::into_response);
+                    let resolved = self.resolve_tenants(parts, identity, &grant).await;
+                    return resolved.map_err(|error| (self.denial_format)(&parts.headers, error));
                 }
             },
         };
@@ -188,7 +191,10 @@ impl Guard {
         {
             return redirect.into_response();
         }
-        let mut response = error.into_response();
+        let mut response = (self.denial_format)(&parts.headers, error);
+        if response.status() == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(WWW_AUTHENTICATE, CHALLENGE);
+        }
         // With this header, a browser would open its own password dialog instead of the web UI's sign-in form.
         if parts.headers.get("sec-fetch-dest").is_some_and(|dest| dest == "empty") {
             response.headers_mut().remove(WWW_AUTHENTICATE);

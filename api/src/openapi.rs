@@ -20,8 +20,8 @@ use crate::pipeline::RouteGroup;
 use crate::routes::{Routes, form_routes};
 
 const INTRODUCTION: &str = "Every node serves all endpoints. Except for those that are served only at the root, they also \
-    exist below `/t/TENANT`, `/prometheus` and `/api/prom`. The parameters of a form can also be sent in the URL. Later \
-    releases may add fields to responses.";
+    exist below `/t/TENANT`, `/t/TENANT/prometheus`, `/prometheus` and `/api/prom`. The parameters of a form can also be \
+    sent in the URL. Later releases may add fields to responses.";
 const FORM: &str = "application/x-www-form-urlencoded";
 const TENANT: Parameter = parameters::text(
     "X-Scope-OrgID",

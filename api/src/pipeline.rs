@@ -11,6 +11,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::Uri;
 use axum::middleware::from_fn_with_state;
+use axum::response::IntoResponse as _;
 use saturn_ring::AccessScope;
 
 use self::steps::Steps;
@@ -22,7 +23,7 @@ use crate::endpoint::{Endpoint, TEXT};
 use crate::error::ApiError;
 use crate::filters::Filtering;
 use crate::form::FORM_BYTES_MAX;
-use crate::guard::Guard;
+use crate::guard::{DenialFormat, Guard};
 use crate::limits::Limiter;
 use crate::metering::Metering;
 use crate::parameters::text;
@@ -30,8 +31,9 @@ use crate::routes::Routes;
 use crate::sampling::Sampling;
 use crate::work_pool::WorkPool;
 
-/// The prefixes below which every route of the API also exists.
-const PREFIXES: [&str; 3] = ["/prometheus", "/api/prom", "/t/{tenant}"];
+/// The prefixes below which every route of the API also exists. Grafana's recording rules keep the path of a data source's
+/// URL only if it ends like the last one.
+const PREFIXES: [&str; 4] = ["/prometheus", "/api/prom", "/t/{tenant}", "/t/{tenant}/prometheus"];
 
 /// The prefixes of VictoriaMetrics's cluster version below which the routes with this permission also exist.
 /// Proxies grant access by these prefixes, so each has only its own kind of routes.
@@ -68,6 +70,7 @@ pub struct RouteGroup {
     body_bytes_max: Option<usize>,
     is_light: bool,
     admits_suspended: bool,
+    denial_format: DenialFormat,
 }
 
 impl RouteGroup {
@@ -80,6 +83,7 @@ impl RouteGroup {
             is_root_only: false,
             needs_admin_api: false,
             admits_suspended: false,
+            denial_format: |_, error| error.into_response(),
             is_rate_limited: false,
             body_bytes_max: Some(FORM_BYTES_MAX),
             is_light: !matches!(permission, Permission::Tenant(_)),
@@ -103,6 +107,12 @@ impl RouteGroup {
     #[must_use]
     pub fn with_suspended_tenants(self) -> Self {
         Self { admits_suspended: true, ..self }
+    }
+
+    /// Responds to denied requests in the format of another protocol than the Prometheus API.
+    #[must_use]
+    pub fn denying_as(self, denial_format: DenialFormat) -> Self {
+        Self { denial_format, ..self }
     }
 
     /// Runs requests with simple parameters on the async threads. The handlers must move other work off them.
@@ -180,6 +190,7 @@ impl Pipeline {
             limiter: Arc::clone(&self.limiter),
             permission: group.permission,
             admits_suspended: group.admits_suspended,
+            denial_format: group.denial_format,
         };
         let is_audited = group.permission.is_administration();
         let metering = group.body_bytes_max.map(|body_bytes_max| Metering {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 use saturn_api::RejectionReason;
 use saturn_cluster::{Coordinator, Engine};
-use saturn_formats::decoders::{DecodeNotes, WrongUnit};
+use saturn_formats::decoders::{DecodeNotes, Point, PointValue, WrongUnit};
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
     Exemplar, Fingerprint, FingerprintCache, Histogram, InvalidHistogram, Limits, METRIC_NAME, MemoryPool,
@@ -91,6 +91,12 @@ pub(crate) struct WriteSummary {
     pub(crate) rejected_auxiliary: usize,
     /// Samples that were dropped on purpose: by a relabel rule, or because they came from an HA standby.
     pub(crate) dropped: usize,
+    /// The number of those samples that are native histograms.
+    #[serde(skip)]
+    pub(crate) dropped_histograms: usize,
+    /// Exemplars that were dropped on purpose.
+    #[serde(skip)]
+    pub(crate) dropped_exemplars: usize,
     /// The number of `samples` that went to aggregation rules instead of the storage.
     #[serde(skip)]
     pub(crate) aggregated: usize,
@@ -107,6 +113,16 @@ impl WriteSummary {
         self.exemplars += other.exemplars;
         self.rejected_auxiliary += other.rejected_auxiliary;
         self.rejects.join(other.rejects);
+        self.dropped += other.dropped;
+        self.dropped_histograms += other.dropped_histograms;
+        self.dropped_exemplars += other.dropped_exemplars;
+    }
+
+    /// Counts a point that is dropped on purpose.
+    pub(crate) fn drop_point(&mut self, point: &Point) {
+        self.dropped += usize::from(point.value.is_some());
+        self.dropped_histograms += usize::from(matches!(point.value, Some(PointValue::Histogram(_))));
+        self.dropped_exemplars += point.exemplars.len();
     }
 
     /// Accounts for new series that the replicas rejected.
@@ -407,6 +423,20 @@ impl<'a> BatchBuilder<'a> {
         let key = series.label_bytes().map(|bytes| self.fingerprints.key(bytes));
         let cached = key.and_then(|key| self.fingerprints.get(key));
         cached.map(|fingerprint| self.admit(series, fingerprint)).transpose()
+    }
+
+    /// Like [`Self::add`], for a series that is one sample of `point`.
+    pub(crate) fn add_point(
+        &mut self,
+        series: &impl DecodedSeries,
+        point: &Point,
+    ) -> Result<bool, WireError> {
+        let rejected = self.written.rejects.samples;
+        let is_added = self.add(series)?;
+        if self.written.rejects.samples > rejected {
+            self.written.rejects.attributed.add(point.is_implied);
+        }
+        Ok(is_added)
     }
 
     /// Adds the valid part of a series, and returns whether there is any. If so, a replica may ask for its

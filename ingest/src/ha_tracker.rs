@@ -49,6 +49,8 @@ pub(crate) async fn write(
         let kept = summarize(&stored);
         batches.written = WriteSummary {
             dropped: batches.written.dropped + batches.written.samples - kept.samples,
+            dropped_histograms: batches.written.histograms.saturating_sub(kept.histograms),
+            dropped_exemplars: batches.written.exemplars.saturating_sub(kept.exemplars),
             samples: kept.samples,
             histograms: kept.histograms,
             exemplars: kept.exemplars,

@@ -25,12 +25,13 @@ pub(crate) async fn write(
     sent: &Arc<Points>,
     source: DeltaSource,
 ) -> Result<WriteSummary, IngestError> {
-    let (points, replicas) = match relabeled(writer, sent)? {
+    let mut dropped = WriteSummary::default();
+    let (points, replicas) = match relabeled(writer, sent, &mut dropped)? {
         Some((points, replicas)) => (Arc::new(points), replicas),
         None => (Arc::clone(sent), Replicas::default()),
     };
     let dedup = DedupInterval::of(&writer.tenant.limits);
-    write_relabeled(writer, (&points, replicas), sent.iter().len(), source, dedup).await
+    write_relabeled(writer, (&points, replicas), dropped, source, dedup).await
 }
 
 /// Stores some points for several tenants, without relabeling. None of them may be a delta.
@@ -40,7 +41,7 @@ pub(crate) async fn write_shared(
     shares: &[Share<'_, usize>],
 ) -> Result<WriteSummary, IngestError> {
     // Without rules, the points keep their indexes.
-    let (points, mut replicas) = match relabeled_by(writer, sent, &[])? {
+    let (points, mut replicas) = match relabeled_by(writer, sent, &[], &mut WriteSummary::default())? {
         Some((points, replicas)) => (Arc::new(points), replicas),
         None => (Arc::clone(sent), Replicas::default()),
     };
@@ -50,11 +51,11 @@ pub(crate) async fn write_shared(
     ha_tracker::write(writer, batches, Arc::new(labels), replicas).await
 }
 
-/// Stores the points that remain of `sent` points after relabeling. `replicas` has the sender of each.
+/// Stores the points that remain after relabeling. `replicas` has the sender of each, and `dropped` counts the others.
 pub(crate) async fn write_relabeled(
     writer: &TenantWriter,
     (points, mut replicas): (&Arc<Points>, Replicas),
-    sent: usize,
+    dropped: WriteSummary,
     source: DeltaSource,
     dedup: DedupInterval,
 ) -> Result<WriteSummary, IngestError> {
@@ -72,9 +73,9 @@ pub(crate) async fn write_relabeled(
     let deltas = elected_deltas(writer, deltas, &replicas, &mut batches.written).await?;
     replicas.keep(labels.indexes.iter().copied());
     let mut written = ha_tracker::write(writer, batches, Arc::new(labels), replicas).await?;
-    written.dropped += sent - points.iter().len();
+    written.join(dropped);
     written.join(deltas::add(writer, deltas, source).await?);
-    written.rejects.add_several(points.skipped.count, &points.skipped.messages);
+    written.rejects.add_skipped(points);
     writer.ingest.metrics.ignored_values.inc_by(points.skipped.ignored as u64);
     Ok(written)
 }
@@ -100,7 +101,9 @@ async fn elected_deltas<'a>(
     for (at, (labels, point)) in deltas {
         match replica_of(at).map(|replica| (&elections[replica], &replicas.names[replica][1])) {
             Some((Err(message), _)) => written.rejects.add(1, message.clone()),
-            Some((Ok(election), name)) if !election.is_elected(name, point.time_ms) => written.dropped += 1,
+            Some((Ok(election), name)) if !election.is_elected(name, point.time_ms) => {
+                written.drop_point(point)
+            }
             _ => elected.push((labels, point)),
         }
     }
@@ -108,18 +111,20 @@ async fn elected_deltas<'a>(
 }
 
 /// The points that remain after relabeling, with their new labels and their HA replicas. `None` if nothing
-/// changes.
+/// changes. The other points are counted in `dropped`.
 pub(crate) fn relabeled(
     writer: &TenantWriter,
     sent: &Points,
+    dropped: &mut WriteSummary,
 ) -> Result<Option<(Points, Replicas)>, IngestError> {
-    relabeled_by(writer, sent, &sent.settings.metric_relabel_configs)
+    relabeled_by(writer, sent, &sent.settings.metric_relabel_configs, dropped)
 }
 
 fn relabeled_by(
     writer: &TenantWriter,
     sent: &Points,
     rules: &[RelabelRule],
+    dropped: &mut WriteSummary,
 ) -> Result<Option<(Points, Replicas)>, IngestError> {
     let pairs = &writer.sender_settings.ha_pairs;
     if rules.is_empty() && sent.iter().all(|(labels, _)| Sender::of(pairs, labels).is_none()) {
@@ -131,6 +136,7 @@ fn relabeled_by(
     for (own, point) in sent.iter() {
         let replica = Sender::of(pairs, own);
         if !relabel_series(own, pairs, replica.is_some(), rules, &mut encoded) {
+            dropped.drop_point(point);
             continue;
         }
         let is_merged = matches!(point.temporality, Temporality::Delta(_)) && encoded != own;

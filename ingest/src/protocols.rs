@@ -34,7 +34,7 @@ impl Ingest {
     /// The routes of all write protocols. A handler has the paths of several other systems, so that their clients need
     /// only a new host name.
     pub fn routes(&self) -> Vec<RouteGroup> {
-        let writes = [otlp_routes(), prometheus_routes(), influx_routes(), other_routes()];
+        let writes = [prometheus_routes(), influx_routes(), other_routes()];
         // VictoriaMetrics accepts remote write at its prefix alone.
         let at_prefix = remote_write_endpoint("/insert/{account}/prometheus").parameters(&[text(
             "account",
@@ -42,15 +42,16 @@ impl Ingest {
         )
         .in_path()]);
         vec![
+            self.otlp_routes(),
             self.write_group(writes.into_iter().fold(unsupported_routes(), Routes::merge)),
             self.write_group(Routes::new().route(remote_write::write, at_prefix)).root_only(),
             RouteGroup::new(Permission::Public, Filtering::Applied, influx_probe_routes()),
         ]
     }
 
-    /// The routes of the additional OTLP listeners.
+    /// The routes of OTLP, which the additional OTLP listeners serve too.
     pub fn otlp_routes(&self) -> RouteGroup {
-        self.write_group(otlp_routes())
+        self.write_group(otlp_routes()).denying_as(otlp::denial)
     }
 
     fn write_group(&self, routes: Routes<Self>) -> RouteGroup {

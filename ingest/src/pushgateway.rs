@@ -35,8 +35,10 @@ pub(crate) async fn write(
     (labels, extra): (Vec<(String, String)>, &ExtraLabels),
     sent: Points,
 ) -> Result<WriteSummary, IngestError> {
-    let (time_ms, sent_count) = (sent.now_ms, sent.iter().len());
-    let (mut points, replicas) = pipeline::relabeled(writer, &sent)?.unwrap_or((sent, Default::default()));
+    let time_ms = sent.now_ms;
+    let mut dropped = WriteSummary::default();
+    let (mut points, replicas) =
+        pipeline::relabeled(writer, &sent, &mut dropped)?.unwrap_or((sent, Default::default()));
     // The pushes of an HA pair would end each other's series.
     if replicas.is_empty() {
         let (mut builder, mut group) = (LabelsBuilder::new(), String::new());
@@ -61,7 +63,7 @@ pub(crate) async fn write(
 
     // A push replaces the previous value, even a larger one.
     let dedup = DedupInterval::OFF;
-    pipeline::write_relabeled(writer, (&Arc::new(points), replicas), sent_count, DeltaSource::Client, dedup)
+    pipeline::write_relabeled(writer, (&Arc::new(points), replicas), dropped, DeltaSource::Client, dedup)
         .await
 }
 

@@ -7,6 +7,7 @@ use saturn_api::{
     Caller, REJECTION_EXAMPLES_MAX, RejectedWrite, RejectionExample, RejectionLog, RejectionReason, Tenant,
     WriteSender,
 };
+use saturn_formats::decoders::{DataPointCount, Points};
 use saturn_model::TenantId;
 use saturn_replication::RejectedNewSeries;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,9 @@ pub(crate) struct Rejections {
     pub(crate) messages: Vec<String>,
     /// The number of series that the messages cover.
     named: usize,
+    /// Those of the `samples` whose OTLP data points are known. It is not sent between nodes.
+    #[serde(skip)]
+    pub(crate) attributed: DataPointCount,
     /// By reason, and by tenant unless it is that of the request. It is not sent between nodes.
     #[serde(skip)]
     tallies: BTreeMap<(Option<TenantId>, RejectionReason), Tally>,
@@ -78,6 +82,21 @@ impl Rejections {
         self.count_several(samples, messages);
     }
 
+    /// Adds the items that a decoder has skipped.
+    pub(crate) fn add_skipped(&mut self, points: &Points) {
+        let count = points.skipped.count;
+        self.add_several(count, &points.skipped.messages);
+        self.attributed.join(DataPointCount { data_points: count, samples: count });
+    }
+
+    /// The number of rejected data points of an OTLP request. Replicas and shard leaders report only samples, which are
+    /// assumed to come from average data points.
+    pub(crate) fn data_points(&self, request: DataPointCount) -> usize {
+        let other_samples = self.samples.saturating_sub(self.attributed.samples);
+        let others = (other_samples * request.data_points).div_ceil(request.samples.max(1));
+        (self.attributed.data_points + others).max(self.samples.min(1))
+    }
+
     /// Adds new series that the replicas rejected.
     pub(crate) fn add_new_series(&mut self, rejected: &RejectedNewSeries) {
         let RejectedNewSeries { tenant, series, samples, example, reason, limit } = rejected;
@@ -98,6 +117,7 @@ impl Rejections {
     /// Adds those of another part of the request.
     pub(crate) fn join(&mut self, other: Self) {
         self.count_several(other.samples, &other.messages);
+        self.attributed.join(other.attributed);
         if other.tallies.is_empty() {
             self.tally(other.samples, &other.messages);
         }

@@ -90,7 +90,14 @@ impl<'a> Delta<'a> {
             })
         });
         let ((start_ms, time_ms), temporality) = (self.times_ms, Temporality::Delta(self.layout));
-        Some(Point { time_ms, start_ms, value, temporality, origin: 0, exemplars: exemplars.collect() })
+        Some(Point {
+            time_ms,
+            start_ms,
+            value,
+            temporality,
+            exemplars: exemplars.collect(),
+            ..Point::default()
+        })
     }
 }
 

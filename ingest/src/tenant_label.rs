@@ -72,7 +72,7 @@ impl<'a> TenantRouter<'a> {
         let mut written = self.write(&points, group_points(&points, &self.label.name)).await?;
 
         let mut skipped = WriteSummary::default();
-        skipped.rejects.add_several(points.skipped.count, &points.skipped.messages);
+        skipped.rejects.add_skipped(&points);
         self.home.ingest.metrics.count_samples(&skipped);
         self.home.ingest.metrics.ignored_values.inc_by(points.skipped.ignored as u64);
         written.join(skipped);
@@ -257,9 +257,7 @@ fn sum(
 ) -> Result<WriteSummary, IngestError> {
     let mut all = WriteSummary::default();
     for written in outcomes {
-        let written = written?;
-        all.dropped += written.dropped;
-        all.join(written);
+        all.join(written?);
     }
     Ok(all)
 }

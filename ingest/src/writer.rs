@@ -165,7 +165,7 @@ impl TenantWriter {
                     derived.push(indexes.len());
                     indexes.push(at);
                 }
-                if builder.add(&Labelled(labels, point))? {
+                if builder.add_point(&Labelled(labels, point), point)? {
                     indexes.push(at);
                 }
             }
@@ -213,7 +213,8 @@ impl TenantWriter {
     ) -> Result<(Batches, PointLabels), IngestError> {
         let mut indexes = Vec::with_capacity(points.iter().len());
         let batches = self.build_shared(points.bytes(), shares, |builder, at| {
-            if builder.add(&Labelled(points.labels(*at), points.point(*at)))? {
+            let point = points.point(*at);
+            if builder.add_point(&Labelled(points.labels(*at), point), point)? {
                 indexes.push(*at);
             }
             Ok(())

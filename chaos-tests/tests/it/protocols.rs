@@ -3,6 +3,7 @@
 mod aggregation;
 mod clients;
 mod conflicts;
+mod counts;
 #[path = "../../../libs/formats/tests/it/expected.rs"]
 mod expected;
 mod failover;

@@ -16,6 +16,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use prost::Message;
+use saturn_api::ApiError;
 use saturn_formats::decoders::{ExportResponse, IngestFormat, unframe};
 use serde_json::json;
 
@@ -24,6 +25,7 @@ use crate::error::IngestError;
 use crate::push::{Payload, PushRequest};
 
 const PROTOBUF: &str = "application/x-protobuf";
+const GRPC: &str = "application/grpc";
 
 /// `google.rpc.Status`
 #[derive(Message)]
@@ -53,7 +55,8 @@ struct RetryInfo {
 }
 
 fn exported(WriteSummary { rejects, notes, .. }: WriteSummary) -> ExportResponse {
-    ExportResponse::new(rejects.samples, &[&rejects.messages, notes.warnings.messages()].concat())
+    let reasons = [&rejects.messages, notes.warnings.messages()].concat();
+    ExportResponse::new(rejects.data_points(notes.converted), &reasons)
 }
 
 impl Status {
@@ -62,9 +65,11 @@ impl Status {
         const PERMISSION_DENIED: i32 = 7;
         const RESOURCE_EXHAUSTED: i32 = 8;
         const UNAVAILABLE: i32 = 14;
+        const UNAUTHENTICATED: i32 = 16;
         let code = match error.status {
             StatusCode::SERVICE_UNAVAILABLE => UNAVAILABLE,
             StatusCode::TOO_MANY_REQUESTS => RESOURCE_EXHAUSTED,
+            StatusCode::UNAUTHORIZED => UNAUTHENTICATED,
             StatusCode::FORBIDDEN => PERMISSION_DENIED,
             // This includes requests that are too large: clients would retry gRPC's own codes for that.
             _ => INVALID_ARGUMENT,
@@ -92,18 +97,14 @@ pub(crate) async fn http(push: PushRequest) -> Response {
         Ok(written) if is_protobuf => {
             ([(CONTENT_TYPE, PROTOBUF)], exported(written).encode_to_vec()).into_response()
         }
-        Err(error) if is_protobuf => {
-            error.response(([(CONTENT_TYPE, PROTOBUF)], Status::of(&error).encode_to_vec()))
-        }
+        Err(error) if is_protobuf => protobuf_failure(&error),
         Ok(written) => Json(exported(written).to_json()).into_response(),
-        Err(error) => {
-            error.response(Json(json!({"code": Status::of(&error).code, "message": error.message})))
-        }
+        Err(error) => json_failure(&error),
     }
 }
 
 pub(crate) async fn grpc(mut push: PushRequest) -> Response {
-    if !push.media_type().starts_with("application/grpc") {
+    if !push.media_type().starts_with(GRPC) {
         return (
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "this path accepts only gRPC: send OTLP/HTTP requests to /v1/metrics\n",
@@ -115,7 +116,7 @@ pub(crate) async fn grpc(mut push: PushRequest) -> Response {
         let (body, encoding) = unframe(&body, encoding).map_err(IngestError::invalid)?;
         Ok(Payload { body, encoding })
     };
-    let content_type = [(CONTENT_TYPE, "application/grpc")];
+    let content_type = [(CONTENT_TYPE, GRPC)];
     match push.store(Ok(IngestFormat::Otlp)).await {
         Ok(written) => {
             let mut trailers = HeaderMap::new();
@@ -124,17 +125,38 @@ pub(crate) async fn grpc(mut push: PushRequest) -> Response {
             (content_type, Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>)))))
                 .into_response()
         }
-        Err(error) => {
-            let status = Status::of(&error);
-            let headers = [
-                ("grpc-status", status.code.to_string()),
-                (
-                    "grpc-message",
-                    utf8_percent_encode(&status.message, const { &CONTROLS.add(b'%') }).to_string(),
-                ),
-                ("grpc-status-details-bin", BASE64_STANDARD_NO_PAD.encode(status.encode_to_vec())),
-            ];
-            (content_type, headers).into_response()
-        }
+        Err(error) => grpc_failure(&error),
     }
+}
+
+/// The response to a request that was denied before its handler. OTLP requires a `Status` in the request's encoding.
+pub(crate) fn denial(headers: &HeaderMap, error: ApiError) -> Response {
+    let content_type =
+        headers.get(CONTENT_TYPE).map_or(Vec::new(), |value| value.as_bytes().to_ascii_lowercase());
+    let error = IngestError::from(error);
+    if content_type.starts_with(GRPC.as_bytes()) {
+        grpc_failure(&error)
+    } else if content_type.starts_with(PROTOBUF.as_bytes()) {
+        protobuf_failure(&error)
+    } else {
+        json_failure(&error)
+    }
+}
+
+fn protobuf_failure(error: &IngestError) -> Response {
+    error.response(([(CONTENT_TYPE, PROTOBUF)], Status::of(error).encode_to_vec()))
+}
+
+fn json_failure(error: &IngestError) -> Response {
+    error.response(Json(json!({"code": Status::of(error).code, "message": error.message})))
+}
+
+fn grpc_failure(error: &IngestError) -> Response {
+    let status = Status::of(error);
+    let headers = [
+        ("grpc-status", status.code.to_string()),
+        ("grpc-message", utf8_percent_encode(&status.message, const { &CONTROLS.add(b'%') }).to_string()),
+        ("grpc-status-details-bin", BASE64_STANDARD_NO_PAD.encode(status.encode_to_vec())),
+    ];
+    ([(CONTENT_TYPE, GRPC)], headers).into_response()
 }

@@ -22,13 +22,11 @@ pub(crate) async fn write(mut push: PushRequest) -> Response {
         StatusCode::PAYLOAD_TOO_LARGE if is_vmagent => IngestError::invalid(error.message),
         _ => error,
     });
-    // Prometheus treats a response without written samples as a failure, so dropped ones count too.
+    // Prometheus treats each count that differs from what it has sent as a failure, so dropped items count too.
     let counts = result.as_ref().map_or([0; 3], |written| {
-        [
-            written.samples.saturating_sub(written.histograms) + written.dropped,
-            written.histograms,
-            written.exemplars,
-        ]
+        let histograms = written.histograms + written.dropped_histograms;
+        let floats = (written.samples + written.dropped).saturating_sub(histograms);
+        [floats, histograms, written.exemplars + written.dropped_exemplars]
     });
     let dropped = result.as_ref().map_or(0, |written| written.dropped);
     let mut response = plain_response(result, StatusCode::NO_CONTENT);

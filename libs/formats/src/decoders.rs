@@ -35,7 +35,7 @@ use crate::fields::{Field, FieldReader};
 pub use encoding::{ContentEncoding, Decompressed, StreamDecompressor};
 pub use influx::InfluxDatabase;
 pub use json::JsonResponse;
-pub use notes::{DecodeNotes, Warnings};
+pub use notes::{DataPointCount, DecodeNotes, Warnings};
 pub use otlp::response::{ExportResponse, GRPC_EXPORT_PATH, unframe};
 pub use points::{DecodeError, Point, PointValue, Points, SkippedItems, Temporality};
 pub use settings::{HaPairs, IngestSettings, duration};

@@ -129,10 +129,10 @@ impl Collection {
         Point {
             time_ms: time_ms.unwrap_or(self.time_ms),
             start_ms,
-            origin: 0,
             value,
             temporality: kind,
             exemplars,
+            ..Point::default()
         }
     }
 

@@ -9,6 +9,31 @@ pub struct DecodeNotes {
     pub is_plain_json: bool,
     /// The parts of the body that were not understood, although its samples were accepted.
     pub warnings: Warnings,
+    /// All valid data points of an OTLP request.
+    pub converted: DataPointCount,
+}
+
+/// A number of OTLP data points, and of the samples that they have become.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DataPointCount {
+    /// The number of data points.
+    pub data_points: usize,
+    /// The number of samples.
+    pub samples: usize,
+}
+
+impl DataPointCount {
+    /// Counts a sample. An implied one is no data point of its own.
+    pub fn add(&mut self, is_implied: bool) {
+        self.samples += 1;
+        self.data_points += usize::from(!is_implied);
+    }
+
+    /// Adds another count.
+    pub fn join(&mut self, other: Self) {
+        self.samples += other.samples;
+        self.data_points += other.data_points;
+    }
 }
 
 /// The first few distinct warnings about a body.

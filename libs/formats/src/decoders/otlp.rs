@@ -158,7 +158,9 @@ impl OtlpDecoder<'_> {
         {
             self.points.charge(labels.len())?;
             if seen.insert((labels.clone(), time_ms)) {
-                self.points.push_encoded(&labels, Point::float(time_ms, 1.0))?;
+                let point = Point { is_implied: true, ..Point::float(time_ms, 1.0) };
+                self.points.notes.converted.add(point.is_implied);
+                self.points.push_encoded(&labels, point)?;
             }
         }
         let described = self.points.metadata_mut("target_info")?;
@@ -276,6 +278,7 @@ impl OtlpDecoder<'_> {
                     settings: self.settings,
                     tags: &mut self.tags,
                     points: self.points,
+                    has_sample: false,
                 }
                 .add(point)
             });

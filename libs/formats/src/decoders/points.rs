@@ -149,6 +149,8 @@ pub struct Point {
     pub origin: u64,
     /// The point's exemplars.
     pub exemplars: Vec<Exemplar>,
+    /// Whether OTLP does not count it as a data point: it is `target_info`, or not the first sample of a histogram or summary.
+    pub is_implied: bool,
 }
 
 impl Point {

@@ -55,6 +55,8 @@ pub(super) struct MetricConverter<'a> {
     pub(super) settings: &'a OtlpSettings,
     pub(super) tags: &'a mut Tags,
     pub(super) points: &'a mut Points,
+    /// Whether the data point has yielded a sample.
+    pub(super) has_sample: bool,
 }
 
 /// The properties that all samples of a data point share.
@@ -228,8 +230,18 @@ impl MetricConverter<'_> {
     ) -> Result<(), ItemError> {
         let PointContext { time_ms, start_ms, is_stale, .. } = *context;
         let kind = if is_stale { Temporality::Unspecified } else { self.kind };
-        let (value, origin) = (Some(value), self.origin);
-        self.points.push(self.tags, Point { time_ms, start_ms, value, temporality: kind, origin, exemplars })
+        let is_implied = std::mem::replace(&mut self.has_sample, true);
+        let point = Point {
+            time_ms,
+            start_ms,
+            value: Some(value),
+            temporality: kind,
+            origin: self.origin,
+            exemplars,
+            is_implied,
+        };
+        self.points.notes.converted.add(is_implied);
+        self.points.push(self.tags, point)
     }
 }
 
