@@ -15,14 +15,14 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{
     BackoffConfig, ClientConfigKey, ObjectStore, ObjectStoreExt as _, ObjectStoreScheme, PutMode, PutOptions,
-    PutPayload, RetryConfig,
+    PutPayload, RetryConfig, RetryError,
 };
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Semaphore, mpsc};
 use url::Url;
 
 use crate::cipher::Cipher;
-use crate::error::ArchiveError;
+use crate::error::{ArchiveError, response_of};
 
 /// Timeout of one request. A part of a multipart upload has 10 MiB.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
@@ -168,7 +168,8 @@ impl Bucket {
             Ok(_) => return Ok(()),
             Err(error) => error,
         };
-        let is_unsupported = error.to_string().contains("501 Not Implemented");
+        let is_unsupported =
+            response_of(&error).and_then(RetryError::status).is_some_and(|status| status == 501);
         if !is_unsupported && !matches!(error, object_store::Error::AlreadyExists { .. }) {
             return Err(ArchiveError::from_store(name, "create", error));
         }

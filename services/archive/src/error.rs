@@ -1,5 +1,21 @@
 //! Archive errors, classified by what the caller can do about them.
 
+use std::error::Error;
+
+use object_store::RetryError;
+
+/// The codes with which stores say that an object, rather than its bucket, does not exist.
+const MISSING_CODES: [&str; 4] = ["NoSuchKey", "BlobNotFound", "NoSuchObject", "NotFound"];
+/// The codes of refusals that may concern only one object, because of its storage class or its permissions.
+const REFUSAL_CODES: [&str; 6] = [
+    "InvalidObjectState",
+    "BlobArchived",
+    "BlobBeingRehydrated",
+    "BlobImmutableDueToPolicy",
+    "AccessDenied",
+    "AuthorizationPermissionMismatch",
+];
+
 /// An error of an archive operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
@@ -35,15 +51,15 @@ pub enum ArchiveError {
         /// The attempted operation.
         doing: String,
         /// The underlying error.
-        source: Box<dyn std::error::Error + Send + Sync>,
+        source: Box<dyn Error + Send + Sync>,
     },
-    /// The store did not respond or failed. A retry may succeed.
+    /// The store did not respond, failed, or rejects this client. A retry may succeed.
     #[error("cannot {doing} in the archive")]
     Unavailable {
         /// The attempted operation.
         doing: String,
         /// The underlying error.
-        source: Box<dyn std::error::Error + Send + Sync>,
+        source: Box<dyn Error + Send + Sync>,
     },
 }
 
@@ -62,8 +78,13 @@ impl ArchiveError {
         self.is_loss() || matches!(self, Self::Refused { .. })
     }
 
-    /// Whether an error was caused by a missing, corrupt or refused object.
+    /// Whether an error proves that an object is missing or corrupt.
     pub fn is_lost_object(error: &anyhow::Error) -> bool {
+        error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_loss))
+    }
+
+    /// Whether an error was caused by a missing, corrupt or refused object.
+    pub fn is_unreadable_object(error: &anyhow::Error) -> bool {
         error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_unreadable))
     }
 
@@ -72,29 +93,100 @@ impl ArchiveError {
         error.chain().any(|cause| matches!(cause.downcast_ref(), Some(Self::Unavailable { .. })))
     }
 
+    /// Stores use each status for several causes, and name the cause in the body.
     pub(crate) fn from_store(name: &str, doing: &str, error: object_store::Error) -> Self {
-        match error {
-            object_store::Error::NotFound { .. } => Self::NotFound(name.to_owned()),
-            object_store::Error::AlreadyExists { .. } => Self::Exists(name.to_owned()),
-            error @ object_store::Error::PermissionDenied { .. } => {
-                Self::Refused { doing: format!("{doing} {name}"), source: error.into() }
-            }
-            error => Self::Unavailable { doing: format!("{doing} {name}"), source: error.into() },
+        let body = response_of(&error).and_then(RetryError::body).unwrap_or_default();
+        let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
+        let code = code.map_or("", |(code, _)| code);
+        // Responses to HEAD requests have no body, and neither do the errors of a directory.
+        let is_missing = matches!(error, object_store::Error::NotFound { .. })
+            && (body.trim().is_empty() || MISSING_CODES.contains(&code));
+        let is_refused = REFUSAL_CODES.contains(&code);
+
+        let doing = format!("{doing} {name}");
+        let source = response_text(&error).map_or_else(|| error.into(), Into::into);
+        if is_missing {
+            Self::NotFound(name.to_owned())
+        } else if is_refused {
+            Self::Refused { doing, source }
+        } else {
+            Self::Unavailable { doing, source }
         }
     }
 }
 
+/// The failed request behind an error, if it has one.
+pub(crate) fn response_of(error: &object_store::Error) -> Option<&RetryError> {
+    let causes = std::iter::successors(Some::<&(dyn Error + 'static)>(error), |&cause| cause.source());
+    causes.filter_map(|cause| cause.downcast_ref()).next()
+}
+
+/// The store's own words. The library would add a cause that it has guessed from the status.
+fn response_text(error: &object_store::Error) -> Option<String> {
+    response_of(error).filter(|response| response.status().is_some()).map(ToString::to_string)
+}
+
 #[cfg(test)]
 mod tests {
+    use object_store::ObjectStoreExt as _;
+    use object_store::aws::AmazonS3Builder;
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
     use super::*;
 
-    #[test]
-    fn a_refusal_concerns_one_object_and_is_no_outage() {
-        let denied = object_store::Error::PermissionDenied { path: "day".into(), source: "offline".into() };
-        let refused = ArchiveError::from_store("day", "read", denied);
-        assert!(!refused.is_loss(), "the object still exists");
+    /// The error of a read to which the store responds like this.
+    async fn error_for(status: u16, body: &str) -> anyhow::Result<ArchiveError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let store = AmazonS3Builder::new()
+            .with_endpoint(format!("http://{}", listener.local_addr()?))
+            .with_allow_http(true)
+            .with_bucket_name("bucket")
+            .with_skip_signature(true)
+            .build()?;
+        let respond = async {
+            let mut connection = BufReader::new(listener.accept().await?.0);
+            while connection.read_line(&mut String::new()).await? > "\r\n".len() {}
+            let response = format!("HTTP/1.1 {status} Error\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            connection.write_all(response.as_bytes()).await
+        };
 
-        let refused = anyhow::Error::from(refused);
-        assert!(ArchiveError::is_lost_object(&refused) && !ArchiveError::is_outage(&refused));
+        let path = "day".into();
+        let (read, responded) = tokio::join!(store.get(&path), respond);
+        responded?;
+        Ok(ArchiveError::from_store("day", "read", read.expect_err("an error")))
+    }
+
+    /// The codes are from "Error responses" of the S3 API, and from "Blob Storage error codes" of Azure.
+    #[tokio::test]
+    async fn only_a_missing_object_is_lost() -> anyhow::Result<()> {
+        let document =
+            |code| format!("<?xml version=\"1.0\"?>\n<Error><Code>{code}</Code><Message>.</Message></Error>");
+        for (status, body, expected) in [
+            (404, document("NoSuchKey"), "lost"),
+            (404, document("BlobNotFound"), "lost"),
+            (404, document("NoSuchBucket"), "outage"),
+            (404, document("ContainerNotFound"), "outage"),
+            (404, "default backend - 404".to_owned(), "outage"),
+            (403, document("InvalidObjectState"), "refused"),
+            (409, document("BlobArchived"), "refused"),
+            (403, document("AccessDenied"), "refused"),
+            (403, document("RequestTimeTooSkewed"), "outage"),
+            (403, document("InvalidAccessKeyId"), "outage"),
+            (403, document("AuthenticationFailed"), "outage"),
+        ] {
+            let error = anyhow::Error::from(error_for(status, &body).await?);
+            let is_lost = ArchiveError::is_lost_object(&error);
+            let found = [
+                is_lost,
+                ArchiveError::is_unreadable_object(&error) && !is_lost,
+                ArchiveError::is_outage(&error),
+            ];
+            assert_eq!(found, ["lost", "refused", "outage"].map(|kind| kind == expected), "{error:#}");
+
+            let text = format!("{error:#}");
+            assert!(is_lost || text.contains(&body) && !text.contains("already exists"), "{text}");
+        }
+        Ok(())
     }
 }

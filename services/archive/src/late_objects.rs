@@ -57,7 +57,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             match self.archive_late_window(span, ArchiveSpan::window(start.0)).await {
                 Ok(true) => self.mark_compacted(day),
                 Ok(false) => return Ok(false),
-                Err(error) if ArchiveError::is_lost_object(&error) => return Ok(false),
+                Err(error) if ArchiveError::is_unreadable_object(&error) => return Ok(false),
                 Err(error) => return Err(error),
             }
         }

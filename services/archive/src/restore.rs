@@ -133,10 +133,11 @@ impl ImportTarget {
     /// their own.
     ///
     /// # Errors
-    /// If the store or the engine fails.
+    /// If the store or the engine fails. If the store refuses an object, the others are imported first.
     pub async fn import_complete_days(&self, imports: Vec<Import>) -> Result<TimeRanges> {
         let mut days = TimeRanges::new();
         let mut lost = Vec::new();
+        let mut refusal = None;
         let mut results = pin!(self.import_all(imports));
         while let Some((Import { span, .. }, result)) = results.next().await {
             match result {
@@ -146,12 +147,13 @@ impl ImportTarget {
                     tracing::warn!(shard = %self.shard, error, "cannot fill a missing range from the archive");
                     lost.push(ArchiveSpan::day(span.start.0.div_euclid(DAY_MS) * DAY_MS));
                 }
+                Err(error) if ArchiveError::is_unreadable_object(&error) => refusal = Some(error),
                 Err(error) => return Err(error),
             }
         }
 
         lost.into_iter().for_each(|day| days.remove(day.range()));
-        Ok(days)
+        refusal.map_or(Ok(days), Err)
     }
 
     async fn prepare(&self, import: &Import) -> Result<Prepared> {

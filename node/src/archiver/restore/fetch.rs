@@ -108,7 +108,7 @@ impl Archiver {
                     has_progress = true;
                 }
                 Err(error) => {
-                    failures += u32::from(!ArchiveError::is_lost_object(&error));
+                    failures += u32::from(!ArchiveError::is_unreadable_object(&error));
                     record_failure(&mut step, &import, &error);
                 }
             }

@@ -229,7 +229,7 @@ impl LedShard<'_> {
                 )
             }
             Err(error)
-                if ArchiveError::is_lost_object(&error) && (options.at_ms.is_some() || !is_awaited) =>
+                if ArchiveError::is_unreadable_object(&error) && (options.at_ms.is_some() || !is_awaited) =>
             {
                 Ok(catalogues.at(i64::MAX).await?)
             }

@@ -54,7 +54,7 @@ impl Archiver {
         let catalogues = Catalogues::list(self.view.bucket(), ShardId(0)).await?;
         let latest = async { self.read_state(catalogues.latest().await?).await }.await;
         let Some(at_ms) = at_ms else {
-            let latest = latest.map_err(|error| match ArchiveError::is_lost_object(&error) {
+            let latest = latest.map_err(|error| match ArchiveError::is_unreadable_object(&error) {
                 true => error.context("the latest state is unreadable: restore an earlier one with --at"),
                 false => error,
             })?;
@@ -67,7 +67,7 @@ impl Archiver {
         let chosen = chosen
             .context(conflict("the archive has no state for that time: pass a later time with --at"))?;
         match latest {
-            Err(error) if !ArchiveError::is_lost_object(&error) => Err(error),
+            Err(error) if !ArchiveError::is_unreadable_object(&error) => Err(error),
             latest => Ok((latest.ok().flatten().unwrap_or_else(|| chosen.clone()), chosen)),
         }
     }
