@@ -63,6 +63,8 @@ struct Attempt<'a> {
     sent: usize,
     response: String,
     receipt: Option<String>,
+    /// Whether the service has rejected the receipt of the group's first message.
+    is_receipt_stale: bool,
 }
 
 impl NotificationSender {
@@ -84,13 +86,30 @@ impl NotificationSender {
         context: RenderContext<'_>,
     ) -> SendReport {
         let (channel, http, now) = (&integration.channel, integration.http(), context.now);
-        let mut attempt =
-            Attempt { sender: self, channel, http, now, sent: 0, response: String::new(), receipt: None };
+        let mut attempt = Attempt {
+            sender: self,
+            channel,
+            http,
+            now,
+            sent: 0,
+            response: String::new(),
+            receipt: None,
+            is_receipt_stale: false,
+        };
         // A slow receiver may still act on a request, so an early retry would make it act twice.
         let time = Duration::from_millis(
             (delivery.deadline.0 - now.0).clamp(ATTEMPT_MS_MIN, ATTEMPT_MS_MAX).unsigned_abs(),
         );
-        let sending = async { attempt.deliver(render(integration, delivery, context)?, delivery.sent).await };
+        let sending = async {
+            let sent = attempt.deliver(render(integration, delivery, context)?, delivery.sent).await;
+            if !attempt.is_receipt_stale {
+                return sent;
+            }
+            let mut as_first = delivery.clone();
+            as_first.notifications.iter_mut().for_each(|notification| notification.log_entry.receipt = None);
+            attempt.receipt = None;
+            attempt.deliver(render(integration, &as_first, context)?, 0).await
+        };
         let timed_out =
             |_| Err(SendError::retryable(format!("no response within {}", format_duration(time))));
         match tokio::time::timeout(time, Box::pin(sending)).await.unwrap_or_else(timed_out) {
@@ -119,7 +138,10 @@ impl Attempt<'_> {
             (NotificationPayload::Jira(issue), _) => self.response = self.sync_issue(*issue).await?.summary(),
             (NotificationPayload::Http(requests), _) => {
                 for request in requests.into_iter().skip(skipped) {
-                    self.record(&self.call(request).await?);
+                    let response = self.exchange(request).await?;
+                    self.is_receipt_stale = response.rejects_receipt(self.channel);
+                    response.check(self.channel, self.now)?;
+                    self.record(&response);
                 }
             }
             (NotificationPayload::WeChat { token, messages }, _) => {
@@ -182,51 +204,100 @@ mod tests {
     use std::sync::Arc;
 
     use anyhow::Context as _;
+    use axum::routing::post;
+    use axum::{Json, Router};
+    use saturn_ruler::alertmanager::config::Secret;
     use saturn_ruler::alertmanager::notifier::{self, Notifier, NotifierSettings};
     use saturn_ruler::alertmanager::state::NotifierState;
     use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+    use saturn_ruler::template::NotificationTemplates;
+    use serde_json::{Value, json};
+    use tokio::net::TcpListener;
 
     use super::*;
 
+    const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
+
+    /// The first notification of a receiver.
+    struct Notification {
+        integration: Integration,
+        delivery: Delivery,
+    }
+
+    impl Notification {
+        fn of(receiver: &str) -> anyhow::Result<Self> {
+            let config =
+                format!("{{route: {{receiver: a, group_wait: 0s}}, receivers: [{{name: a, {receiver}}}]}}");
+            let tenant =
+                TenantAlertmanagerConfig::parse(&json!({ "alertmanager_config": config }).to_string(), NOW)?;
+            let mut notifier =
+                Notifier::new(Arc::new(tenant.config), NotifierSettings::default(), NotifierState::default());
+            let labels = [("alertname".to_owned(), "Down".to_owned())].into();
+            notifier.apply(notifier.receive(NOW, [notifier::PostedAlert { labels, ..Default::default() }]));
+            notifier.apply(notifier.tick(NOW));
+            let delivery = notifier.take_deliveries(NOW).remove(0);
+            let integration = notifier.integration(&delivery.target).context("no integration")?.clone();
+            Ok(Self { integration, delivery })
+        }
+
+        async fn send(&self) -> anyhow::Result<DeliveryOutcome> {
+            let sender =
+                NotificationSender::new(AllowedNetworks::new(vec!["127.0.0.1/32".parse()?], Vec::new()))?;
+            let templates = NotificationTemplates::new([])?;
+            let context = RenderContext {
+                templates: &templates,
+                external_url: "",
+                acknowledge_url: "",
+                page_url: "",
+                now: NOW,
+            };
+            Ok(sender.send(&self.integration, &self.delivery, context).await.outcome)
+        }
+    }
+
     #[tokio::test]
     async fn a_silent_mail_server_causes_a_retry() -> anyhow::Result<()> {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let config = format!(
-            "{{route: {{receiver: a, group_wait: 0s}}, receivers: [{{name: a, email_configs: \
-             [{{smarthost: '{}', from: a@example.com, to: b@example.com}}]}}]}}",
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let notification = Notification::of(&format!(
+            "email_configs: [{{smarthost: '{}', from: a@example.com, to: b@example.com}}]",
             listener.local_addr()?
-        );
-        let now = TimestampMs(1_700_000_000_000);
-        let tenant = TenantAlertmanagerConfig::parse(
-            &serde_json::json!({ "alertmanager_config": config }).to_string(),
-            now,
-        )?;
-        let mut notifier =
-            Notifier::new(Arc::new(tenant.config), NotifierSettings::default(), NotifierState::default());
-        let labels = [("alertname".to_owned(), "Down".to_owned())].into();
-        notifier.apply(notifier.receive(now, [notifier::PostedAlert { labels, ..Default::default() }]));
-        notifier.apply(notifier.tick(now));
-        let delivery = notifier.take_deliveries(now).remove(0);
-        let integration = notifier.integration(&delivery.target).context("no integration")?;
+        ))?;
 
-        let sender =
-            NotificationSender::new(AllowedNetworks::new(vec!["127.0.0.1/32".parse()?], Vec::new()))?;
-        let context = RenderContext {
-            templates: &tenant.templates,
-            external_url: "",
-            acknowledge_url: "",
-            page_url: "",
-            now,
-        };
-        let send =
-            tokio::time::timeout(Duration::from_secs(30), sender.send(integration, &delivery, context));
+        let send = tokio::time::timeout(Duration::from_secs(30), notification.send());
         let accept = async {
             let connection = listener.accept().await;
             tokio::time::pause();
             connection
         };
-        let (verdict, _connection) = tokio::join!(send, accept);
-        assert_eq!(verdict?.outcome, DeliveryOutcome::Retry { after_ms: None, sent: 0 });
+        let (outcome, _connection) = tokio::join!(send, accept);
+        assert_eq!(outcome??, DeliveryOutcome::Retry { after_ms: None, sent: 0 });
+        Ok(())
+    }
+
+    /// The responses are those of `chat.update` and `chat.postMessage` in Slack's API reference.
+    #[tokio::test]
+    async fn a_deleted_slack_message_is_replaced_by_a_new_one() -> anyhow::Result<()> {
+        let update = async || Json(json!({"ok": false, "error": "message_not_found"}));
+        let create = async |Json(message): Json<Value>| {
+            Json(json!({"ok": message["thread_ts"].is_null(), "channel": "C1", "ts": "2.0"}))
+        };
+        let slack =
+            Router::new().route("/chat.update", post(update)).route("/chat.postMessage", post(create));
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let url = format!("http://{}/chat.postMessage", listener.local_addr()?);
+        tokio::spawn(async { axum::serve(listener, slack).await });
+
+        let mut notification = Notification::of(
+            "slack_configs: [{api_url: 'https://slack.com/api/chat.postMessage', channel: a, update_message: true}]",
+        )?;
+        let Channel::Slack(settings) = &mut notification.integration.channel else { unreachable!() };
+        settings.api_url.value = Secret::new(url);
+        notification.delivery.notifications[0].log_entry.receipt = Some("C1 1.0".to_owned());
+
+        assert_eq!(
+            notification.send().await?,
+            DeliveryOutcome::Delivered { receipt: Some("C1 2.0".to_owned()) }
+        );
         Ok(())
     }
 }

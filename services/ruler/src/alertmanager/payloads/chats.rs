@@ -8,6 +8,8 @@ use crate::template::AlertStatus;
 
 /// Teams accepts about 28 KB for the whole encoded message.
 const TEAMS_LIMIT: Limit = Limit::Bytes(16_000);
+/// Maximum length of a Teams title or summary, in characters.
+const TEAMS_TITLE_MAX: usize = 500;
 const TELEGRAM_LIMIT: Limit = Limit::Characters(4096);
 const DISCORD_LIMIT: Limit = Limit::Characters(4096);
 const DISCORD_CONTENT_LIMIT: Limit = Limit::Characters(2000);
@@ -27,8 +29,8 @@ pub(super) fn teams(teams: &Teams, renderer: &Renderer<'_>) -> Result<Vec<HttpRe
     let mut card = json!({
         "@context": "http://schema.org/extensions",
         "@type": "MessageCard",
-        "title": renderer.text("title", &teams.title)?,
-        "summary": renderer.text("summary", &teams.summary)?,
+        "title": truncate(renderer.text("title", &teams.title)?, TEAMS_TITLE_MAX),
+        "summary": truncate(renderer.text("summary", &teams.summary)?, TEAMS_TITLE_MAX),
         "themeColor": by_status(renderer, "8C1A1A", "2DC72D"),
     });
     let url = renderer.secret("webhook_url", &teams.webhook_url)?;
@@ -42,7 +44,7 @@ pub(super) fn teams(teams: &Teams, renderer: &Renderer<'_>) -> Result<Vec<HttpRe
 pub(super) fn teams_v2(teams: &TeamsV2, renderer: &Renderer<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
     let title = json!({
         "type": "TextBlock",
-        "text": renderer.text("title", &teams.title)?,
+        "text": truncate(renderer.text("title", &teams.title)?, TEAMS_TITLE_MAX),
         "weight": "Bolder",
         "size": "Medium",
         "wrap": true,

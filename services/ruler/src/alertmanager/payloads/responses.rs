@@ -16,6 +16,9 @@ const WECHAT_BUSY_CODES: [i64; 3] = [-1, 45_009, 45_033];
 /// The errors of Slack's Web API that may pass.
 const SLACK_TEMPORARY_ERRORS: [&str; 5] =
     ["ratelimited", "rate_limited", "internal_error", "fatal_error", "service_unavailable"];
+/// Its errors for a message that can no longer be updated or replied to.
+const SLACK_STALE_ERRORS: [&str; 4] =
+    ["message_not_found", "edit_window_closed", "cant_update_message", "cannot_reply_to_message"];
 /// A Teams connector responds with 200 even if it cannot deliver. The real status follows the second text.
 const TEAMS_FAILURE: &str = "Webhook message delivery failed";
 const TEAMS_STATUS: &str = "Microsoft Teams endpoint returned HTTP error ";
@@ -171,6 +174,12 @@ impl ReceiverResponse {
     /// Whether WeChat asks for a new access token.
     pub fn rejects_wechat_token(&self) -> bool {
         self.json()["errcode"].as_i64().is_some_and(|code| WECHAT_TOKEN_CODES.contains(&code))
+    }
+
+    /// Whether the message of an earlier [receipt](Self::receipt) is gone or closed, so that a new one is needed.
+    pub fn rejects_receipt(&self, channel: &Channel) -> bool {
+        matches!(channel, Channel::Slack(_))
+            && self.json()["error"].as_str().is_some_and(|error| SLACK_STALE_ERRORS.contains(&error))
     }
 
     /// The channel and timestamp of a Slack message, if later notifications update it or reply to it.

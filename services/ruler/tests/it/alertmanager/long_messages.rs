@@ -106,6 +106,18 @@ fn messages_fit_and_name_every_alert() {
 }
 
 #[test]
+fn long_titles_fit_into_teams_messages() {
+    let long = "'{{ range .Alerts }}{{ .Annotations.text }}{{ end }}'";
+    for (kind, settings) in
+        [("msteams", format!("title: {long}, summary: {long}")), ("msteamsv2", format!("title: {long}"))]
+    {
+        let bodies = bodies(&config(kind, &format!("webhook_url: URL, {settings}"), ""), 4, 10_000);
+        assert_eq!(named_alerts(&bodies), 4, "{kind}");
+        assert!(bodies.iter().all(|body| body.to_string().len() <= 28_000), "{kind}");
+    }
+}
+
+#[test]
 fn combined_groups_are_named_whatever_the_template_shows() {
     for (kind, settings, messages) in [
         ("slack", "api_url: URL", 2),
