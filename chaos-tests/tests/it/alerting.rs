@@ -4,6 +4,7 @@ pub(crate) mod acknowledgement;
 pub(crate) mod backfill;
 pub(crate) mod config_api;
 pub(crate) mod failover;
+mod grafana;
 pub(crate) mod http_settings;
 mod intervals;
 pub(crate) mod late_samples;

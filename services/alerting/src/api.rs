@@ -8,6 +8,7 @@ mod alert;
 mod alertmanager;
 mod backfill;
 mod explain;
+mod grafana;
 mod history;
 mod notifications;
 mod receivers;

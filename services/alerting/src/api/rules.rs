@@ -6,7 +6,9 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use saturn_api::{ApiError, Caller, Params, Precondition, Tenant, Tenants, TextBody, Warnings, success_of};
+use saturn_api::{
+    ApiError, Caller, Params, Precondition, Tenant, Tenants, TextBody, Warnings, entity_tag, success_of,
+};
 use saturn_cluster::Rejection;
 use saturn_ingest::{CountedRequests, DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
@@ -19,6 +21,7 @@ use saturn_ruler::slo::SLO_NAMESPACE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::grafana::{self, Client};
 use super::{error_response, plain, requested_consistency, tagged_yaml, yaml};
 use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
 use crate::service::Alerting;
@@ -216,17 +219,21 @@ async fn listed(
     alerting: &Arc<Alerting>,
     tenant: &TenantId,
     namespace: Option<&str>,
+    client: Client,
     params: &Params,
 ) -> Result<Option<Response>, ApiError> {
-    let groups = alerting.stored_groups(tenant, requested_consistency(params)).await?;
+    // Tools that sync all namespaces would delete the generated groups. Grafana shows unlisted ones as being deleted.
+    let is_listed = |own: &str| match namespace {
+        Some(wanted) => own == wanted,
+        None => client == Client::Grafana || generator_of(own).is_none(),
+    };
+    let groups = alerting.stored_groups(tenant, requested_consistency(params)).await?.into_iter();
+    let groups = groups.filter(|(stored, _)| is_listed(&stored.name.namespace));
+    let groups = Vec::from_iter(groups.map(|(stored, group)| (stored.name.namespace, client.view(group))));
+
     let mut namespaces: BTreeMap<&str, Vec<&RuleGroup>> = BTreeMap::new();
-    for (stored, group) in &groups {
-        // Tools that sync all namespaces would delete the generated groups.
-        if namespace
-            .map_or(generator_of(&stored.name.namespace).is_none(), |wanted| wanted == stored.name.namespace)
-        {
-            namespaces.entry(&stored.name.namespace).or_default().push(group);
-        }
+    for (namespace, group) in &groups {
+        namespaces.entry(namespace).or_default().push(group);
     }
     Ok((!namespaces.is_empty()).then(|| yaml(namespaces_to_yaml(&namespaces))))
 }
@@ -235,9 +242,10 @@ async fn listed(
 pub(crate) async fn all_as_mimir(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
+    client: Client,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let listed = listed(&alerting, &tenant.id, None, &params).await?;
+    let listed = listed(&alerting, &tenant.id, None, client, &params).await?;
     Ok(listed.unwrap_or_else(|| yaml("{}\n".into())))
 }
 
@@ -245,9 +253,10 @@ pub(crate) async fn all_as_mimir(
 pub(crate) async fn all_as_cortex(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
+    client: Client,
     params: Params,
 ) -> Result<Response, ApiError> {
-    Ok(listed(&alerting, &tenant.id, None, &params).await?.unwrap_or_else(no_groups))
+    Ok(listed(&alerting, &tenant.id, None, client, &params).await?.unwrap_or_else(no_groups))
 }
 
 /// The command that manages a namespace of generated groups.
@@ -300,9 +309,10 @@ pub(super) async fn show_namespace(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(NamespacePath { namespace }): Path<NamespacePath>,
+    client: Client,
     params: Params,
 ) -> Result<Response, ApiError> {
-    Ok(listed(&alerting, &tenant.id, Some(&namespace), &params).await?.unwrap_or_else(no_groups))
+    Ok(listed(&alerting, &tenant.id, Some(&namespace), client, &params).await?.unwrap_or_else(no_groups))
 }
 
 pub(super) async fn set_group(
@@ -310,10 +320,24 @@ pub(super) async fn set_group(
     Tenant(tenant): Tenant,
     Path(NamespacePath { namespace }): Path<NamespacePath>,
     caller: Caller,
-    precondition: Precondition,
-    TextBody(text): TextBody,
+    client: Client,
+    mut precondition: Precondition,
+    TextBody(mut text): TextBody,
 ) -> Result<Response, ApiError> {
     check_editable(&namespace)?;
+    // The tenant store reports the errors of an invalid group.
+    if client == Client::Grafana
+        && let Ok(saved) = parse_group(&text)
+    {
+        let groups = alerting.stored_groups(&tenant.id, ReadConsistency::Leader).await?;
+        if let Some((stored, original)) = grafana::original(&groups, &namespace, &saved)? {
+            text = saved.to_yaml_with_settings_of(original);
+            if precondition.is_none() && stored.name.namespace == namespace && original.name == saved.name {
+                let tag = entity_tag(stored.document.text.as_deref().unwrap_or_default());
+                precondition = Precondition::OneOf(vec![tag]);
+            }
+        }
+    }
     if let Err(rejection) = check_sources(&alerting, &tenant.id, &caller, &text)? {
         return Ok(error_response(rejection));
     }
@@ -389,13 +413,15 @@ pub(super) async fn show_group(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(GroupPath { namespace, group: name }): Path<GroupPath>,
+    client: Client,
     params: Params,
 ) -> Result<Response, ApiError> {
     let groups = alerting.stored_groups(&tenant.id, requested_consistency(&params)).await?;
     let found =
-        groups.iter().find(|(stored, group)| stored.name.namespace == namespace && group.name == name);
+        groups.into_iter().find(|(stored, group)| stored.name.namespace == namespace && group.name == name);
     let missing = || plain(StatusCode::NOT_FOUND, "group does not exist");
-    Ok(found.map_or_else(missing, |(stored, group)| tagged_yaml(group.to_yaml(), &stored.document)))
+    Ok(found
+        .map_or_else(missing, |(stored, group)| tagged_yaml(client.view(group).to_yaml(), &stored.document)))
 }
 
 pub(super) async fn delete_group(

@@ -175,6 +175,18 @@ impl RuleGroup {
     pub fn to_yaml(&self) -> String {
         to_yaml(self)
     }
+
+    /// Like [`Self::to_yaml`], with each setting of `other` that this group leaves unset, except for the interval.
+    pub fn to_yaml_with_settings_of(&self, other: &Self) -> String {
+        let keys = |group: &Self| match serde_json::to_value(group) {
+            Ok(serde_json::Value::Object(keys)) => keys,
+            _ => unreachable!("a group is a map with text keys"),
+        };
+        let mut merged = keys(other);
+        merged.remove("interval");
+        merged.extend(keys(self));
+        to_yaml(&merged)
+    }
 }
 
 /// Serializes groups by namespace as YAML, as the configuration API lists them.
