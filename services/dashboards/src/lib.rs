@@ -13,6 +13,7 @@
 mod envelope;
 mod json;
 mod legacy;
+mod lexer;
 mod links;
 mod metricsql;
 mod panel_queries;

@@ -7,7 +7,6 @@ mod fragment;
 mod functions;
 mod operators;
 mod parser;
-mod scanner;
 #[cfg(test)]
 mod tests;
 

@@ -4,8 +4,9 @@ use saturn_promql::format_duration;
 use serde_json::Value;
 
 use crate::json::{items, text};
+use crate::lexer::{Reference, is_blank, is_string, pieces, variable_at};
 use crate::metricsql;
-use crate::queries::{Reference, other_source, source_of, variable_at};
+use crate::queries::{other_source, source_of};
 
 /// The scrape interval that the web UI assumes for `$__rate_interval`.
 const SCRAPE_INTERVAL_MS: i64 = 15_000;
@@ -59,21 +60,33 @@ struct Variables<'a> {
 }
 
 impl Variables<'_> {
-    fn expand(&self, mut query: &str) -> Result<String, String> {
+    fn expand(&self, query: &str) -> Result<String, String> {
         let mut expanded = String::new();
-        while let Some(next) = query.chars().next() {
-            match variable_at(query) {
+        let mut previous = "";
+        for piece in pieces(query) {
+            if is_blank(piece) {
+                expanded += piece;
+            } else {
+                expanded += &self.expand_token(piece, is_string(piece) && matches!(previous, "=~" | "!~"))?;
+                previous = piece;
+            }
+        }
+        Ok(expanded)
+    }
+
+    fn expand_token(&self, mut token: &str, is_regex: bool) -> Result<String, String> {
+        let mut expanded = String::new();
+        while let Some(next) = token.chars().next() {
+            match variable_at(token) {
                 // `$1` refers to a capture group.
                 Some(Reference { name, rest }) if !name.starts_with(|c: char| c.is_ascii_digit()) => {
-                    let before_string = expanded.rsplit_once(['"', '\'']).map_or("", |(before, _)| before);
-                    let is_regex = before_string.trim_end().ends_with('~');
                     let value = self.built_in(name).or_else(|| self.saved(name, is_regex));
                     expanded += &value.ok_or_else(|| format!("the variable {name} has no saved value"))?;
-                    query = rest;
+                    token = rest;
                 }
                 _ => {
                     expanded.push(next);
-                    query = &query[next.len_utf8()..];
+                    token = &token[next.len_utf8()..];
                 }
             }
         }
@@ -147,6 +160,7 @@ mod tests {
             ("rate(x{job='$job'}[$__rate_interval])", Ok("rate(x{job='web'}[1m])")),
             ("x{pod=~'${pod:regex}',node=~'[[node]]:80'}", Ok(r"x{pod=~'(a\\.b|c)',node=~'.*:80'}")),
             ("label_replace(x, 'a', '$1', 'b', '(.*)$')", Ok("label_replace(x, 'a', '$1', 'b', '(.*)$')")),
+            ("# $node's\nx{node=~`$node`}", Ok("# $node's\nx{node=~`.*`}")),
             ("x{node='$node'}", Err("the variable node has no saved value")),
         ] {
             let row = json!({"panels": [{"targets": [{"expr": query}]}]});

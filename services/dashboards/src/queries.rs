@@ -4,6 +4,7 @@ use saturn_model::work;
 use serde_json::Value;
 
 use crate::json::is_empty;
+use crate::lexer::{has_variable, is_blank, is_string, is_word, pieces, variable_at};
 
 /// Words in the names of other data sources. Old dashboards have only a name, and no type.
 const OTHER_SOURCES: [&str; 9] =
@@ -28,27 +29,6 @@ pub(crate) fn source_of<'a>(target: &'a Value, of_panel: &'a Value) -> &'a Value
     if is_empty(&target["datasource"]) { of_panel } else { &target["datasource"] }
 }
 
-/// A variable at the start of a text.
-pub(crate) struct Reference<'a> {
-    pub(crate) name: &'a str,
-    /// The text after it.
-    pub(crate) rest: &'a str,
-}
-
-/// Reads `$name`, `${name:format}` or `[[name]]`.
-pub(crate) fn variable_at(text: &str) -> Option<Reference<'_>> {
-    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let (open, close) =
-        [("${", "}"), ("[[", "]]"), ("$", "")].into_iter().find(|(open, _)| text.starts_with(open))?;
-
-    let inner = &text[open.len()..];
-    let (name, mut rest) = inner.split_at(inner.find(|c| !is_word(c)).unwrap_or(inner.len()));
-    if !close.is_empty() {
-        rest = rest.trim_start_matches(|c| is_word(c) || c == ':').strip_prefix(close)?;
-    }
-    (!name.is_empty()).then_some(Reference { name, rest })
-}
-
 /// The parse error of a query that is invalid whatever values its variables have.
 pub(crate) fn syntax_error(query: &str) -> Option<String> {
     let query = with_durations(query)?;
@@ -58,25 +38,50 @@ pub(crate) fn syntax_error(query: &str) -> Option<String> {
 /// Substitutes a duration for each variable in square brackets. Returns `None` if the query has a variable
 /// that could be anything.
 fn with_durations(query: &str) -> Option<String> {
-    let (mut plain, mut open, mut chars) = (String::new(), None, query.chars().peekable());
-    while let Some(c) = chars.next() {
-        match (open, c) {
-            (None, '$') | (Some(']'), '[') => return None,
-            (Some(']'), '$') => {
-                while chars.next_if(|c| c.is_alphanumeric() || "_{}".contains(*c)).is_some() {}
-                plain.push_str("5m");
+    let mut plain = String::new();
+    let mut is_in_brackets = false;
+    for piece in pieces(query) {
+        match piece {
+            "[" if is_in_brackets => return None,
+            "[" | "]" => is_in_brackets = piece == "[",
+            _ if is_blank(piece) || is_string(piece) || !has_variable(piece) => {}
+            _ if is_in_brackets && is_word(piece) => {
+                plain += &as_durations(piece);
                 continue;
             }
-            (None, '[') => open = Some(']'),
-            (None, '"' | '\'' | '`') => open = Some(c),
-            (Some('"' | '\''), '\\') => {
-                plain.extend([c, chars.next()?]);
-                continue;
-            }
-            (Some(end), _) if c == end => open = None,
-            _ => {}
+            _ => return None,
         }
-        plain.push(c);
+        plain += piece;
     }
     Some(plain)
+}
+
+/// Substitutes a duration for the range or step of a word such as `${range}s:$step`, if it has a variable.
+fn as_durations(mut word: &str) -> String {
+    let mut marked = String::new();
+    while let Some(next) = word.chars().next() {
+        let variable = variable_at(word);
+        marked.push(if variable.is_some() { '$' } else { next });
+        word = variable.map_or(&word[next.len_utf8()..], |variable| variable.rest);
+    }
+    Vec::from_iter(marked.split(':').map(|part| if part.contains('$') { "5m" } else { part })).join(":")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comments_strings_and_variables_hide_no_error_and_cause_none() {
+        for (query, is_invalid) in [
+            ("# the shop's orders\nrate(a{b=\"$c\"}[$__rate_interval])", false),
+            ("rate(a[${range:raw}:${step}s]) # [\"", false),
+            ("rate(a[[[range]]])", false),
+            ("# costs $5\nrate(a[$range]", true),
+            ("a{b=`\\`} + rate(a[$range]", true),
+            ("$function(a", false),
+        ] {
+            assert_eq!(syntax_error(query).is_some(), is_invalid, "{query}");
+        }
+    }
 }

@@ -4,7 +4,7 @@ use saturn_promql::ast::ValueType;
 use saturn_promql::{Function, function_named};
 
 use super::fragment::{Converted, Failure, Fragment, QueryKind, Shape};
-use super::scanner::has_variable;
+use crate::lexer::has_variable;
 
 const AGGREGATIONS: [&str; 8] = ["sum", "avg", "count", "min", "max", "group", "stddev", "stdvar"];
 const AGGREGATIONS_WITH_PARAMETER: [&str; 6] =

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use super::fragment::{BYTES_MAX, Converted, Failure, Fragment, QueryKind, Shape};
 use super::functions::Call;
 use super::operators::{self, POWER_PRECEDENCE};
-use super::scanner::{has_variable, is_number, is_word, significant_chars, tokens};
-use crate::queries::variable_at;
+use crate::lexer::{has_variable, is_number, is_string, is_word, significant_chars, tokens, variable_at};
 
 const DEPTH_MAX: usize = 48;
 /// Limits the arguments of a call, and the names that `WITH` defines.
@@ -182,7 +181,7 @@ impl<'a> Parser<'a> {
 
         match token.to_ascii_lowercase().as_str() {
             "(" => self.parentheses(),
-            _ if token.starts_with(['"', '\'', '`']) => Fragment::new(Shape::String, token.into()),
+            _ if is_string(token) => Fragment::new(Shape::String, token.into()),
             _ if !is_word(token) => Err(Failure::Unreadable),
             "with" if is_call => self.with(),
             _ if is_call => self.call(token),
