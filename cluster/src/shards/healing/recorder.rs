@@ -41,13 +41,26 @@ pub(crate) struct LossRecorder {
     pub(crate) attempted: watch::Sender<Epoch>,
 }
 
+fn report_unreadable(damage: &str, data: &DataDir) {
+    tracing::error!(damage, remedy = %data.needs_salvage(), "stored samples are unreadable");
+}
+
 impl LossRecorder {
     /// Never returns.
     pub(crate) async fn run(self) {
         let losses = &self.state.losses;
         let mut retry_at = Instant::now();
         let mut salvage_at = Instant::now();
+        let mut has_named_remedy = false;
         loop {
+            // A replica restarts to rebuild its database instead.
+            if !has_named_remedy
+                && let Some(damage) = self.engine.database_damage().filter(|_| self.is_only_copy())
+            {
+                report_unreadable(&damage, &self.data);
+                has_named_remedy = true;
+            }
+
             let is_new = losses.affects_all_shards() || losses.additions() > *self.attempted.borrow();
             let is_due = Instant::now() >= retry_at;
 
@@ -74,16 +87,19 @@ impl LossRecorder {
         }
     }
 
+    fn is_only_copy(&self) -> bool {
+        !is_replicated(&self.leader_client.placement.load())
+    }
+
     async fn salvage(&self) -> anyhow::Result<()> {
         let (engine, data) = (self.engine.clone(), self.data.clone());
-        let is_only_copy = !is_replicated(&self.leader_client.placement.load());
+        let is_only_copy = self.is_only_copy();
         let salvage = move || {
             let record = &mut |loss: Loss| {
                 // The disk may recover, so only an operator gives up the only copy.
                 if is_only_copy && loss.segment.as_ref().is_some_and(|segment| segment.has_read_errors) {
-                    let remedy = data.needs_salvage();
-                    tracing::error!(damage = loss.description, %remedy, "stored samples are unreadable");
-                    return Err(remedy.into());
+                    report_unreadable(&loss.description, &data);
+                    return Err(data.needs_salvage().into());
                 }
                 Ok(data.losses.add_damage(loss)?)
             };
