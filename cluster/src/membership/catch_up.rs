@@ -11,9 +11,7 @@ use saturn_proto::peer::shard_checksums_reply::Progress;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The time within which a write ends, including its background part. Younger samples may not have reached
-/// all nodes yet.
-pub(crate) const WRITE_SETTLE_TIME: Duration = Duration::from_secs(12);
+use crate::runtime::intervals::Intervals;
 
 /// Records that this node has missed writes, and wakes the repairer.
 #[derive(Debug, Default)]
@@ -77,13 +75,14 @@ impl CatchUpState {
     /// Waits until the missed writes have settled. If this node misses writes all the time, they never do; so the
     /// wait is limited to twice that time.
     pub(crate) async fn wait_until_settled(&self) {
+        let settle_time = Intervals::get().write_settle;
         let last = || self.missed.lock().map(|(_, last)| last).max(*self.requested.lock());
         let settled = async {
-            while let Some(last) = last().filter(|last| last.elapsed() < WRITE_SETTLE_TIME) {
-                tokio::time::sleep_until(last + WRITE_SETTLE_TIME).await;
+            while let Some(last) = last().filter(|last| last.elapsed() < settle_time) {
+                tokio::time::sleep_until(last + settle_time).await;
             }
         };
-        _ = tokio::time::timeout(2 * WRITE_SETTLE_TIME, settled).await;
+        _ = tokio::time::timeout(2 * settle_time, settled).await;
     }
 
     /// Records that all writes missed before `until` have been repaired.
@@ -115,15 +114,15 @@ mod tests {
             }
         };
         tokio::join!(missed_until(4), catch_up.wait_until_settled());
-        assert_eq!(began.elapsed(), Duration::from_secs(3) + WRITE_SETTLE_TIME);
-        catch_up.caught_up(Instant::now() - WRITE_SETTLE_TIME);
+        assert_eq!(began.elapsed(), Duration::from_secs(3) + Intervals::get().write_settle);
+        catch_up.caught_up(Instant::now() - Intervals::get().write_settle);
         assert_eq!(catch_up.since_ms(), None, "one comparison is enough");
 
         let began = Instant::now();
         tokio::select! {
             biased;
             () = missed_until(60) => panic!("it waits for ever"),
-            () = catch_up.wait_until_settled() => assert_eq!(began.elapsed(), 2 * WRITE_SETTLE_TIME),
+            () = catch_up.wait_until_settled() => assert_eq!(began.elapsed(), 2 * Intervals::get().write_settle),
         }
     }
 }

@@ -24,6 +24,9 @@ pub struct Intervals {
     /// After this time, an attempt to fill missing ranges ends with the part in progress, so that queries can use what
     /// is filled.
     pub healing_commit: Duration,
+    /// The time within which a write ends, including its background part. Younger samples may not have reached all nodes
+    /// yet.
+    pub write_settle: Duration,
     /// Between two records of the tenants' usage.
     pub usage: Duration,
     /// A node that has not heard from a majority for this long rejects administration with API keys.
@@ -60,6 +63,7 @@ impl Intervals {
         archive: Duration::from_secs(60),
         archive_scrub: Duration::from_secs(86_400),
         healing_commit: Duration::from_secs(10),
+        write_settle: Duration::from_secs(12),
         usage: Duration::from_secs(60),
         key_cut_off: Duration::from_secs(60),
         rule_balancing: Duration::from_secs(30),
@@ -103,6 +107,7 @@ impl Intervals {
                 "archive" => &mut intervals.archive,
                 "archive_scrub" => &mut intervals.archive_scrub,
                 "healing_commit" => &mut intervals.healing_commit,
+                "write_settle" => &mut intervals.write_settle,
                 "shards_backdating" => &mut intervals.shards_backdating,
                 "region_poll" => &mut intervals.region_poll,
                 "replication" => &mut intervals.replication,

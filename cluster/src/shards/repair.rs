@@ -29,9 +29,10 @@ use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
 use saturn_ring::{ALL_TIME, ComparisonOutcome, Epoch, RepairRound, ShardMeta, ShardRecord};
 use tokio::time::Instant;
 
-use crate::membership::catch_up::{CatchUpState, WRITE_SETTLE_TIME};
+use crate::membership::catch_up::CatchUpState;
 use crate::metadata::leader_client::LeaderClient;
 use crate::runtime::clock::Clock;
+use crate::runtime::intervals::Intervals;
 use crate::shards::comparison::{self, ComparisonResult, ShardComparison};
 use crate::shards::healing::state::HealingState;
 use crate::shards::markers::RepairMarkers;
@@ -158,6 +159,7 @@ impl Repairer {
     /// Repairs periodically forever.
     pub(crate) async fn run(self) {
         let catch_up = &self.catch_up;
+        let settle_time = Intervals::get().write_settle;
         let (mut pause, mut retry, mut cooldown) = (REPAIR_EVERY, RETRY_PAUSE, Duration::ZERO);
         loop {
             tokio::select! {
@@ -168,13 +170,13 @@ impl Repairer {
                 }
             }
             let began = Instant::now();
-            let settled = i64::try_from(WRITE_SETTLE_TIME.as_millis()).expect("it is short");
+            let settled = i64::try_from(settle_time.as_millis()).expect("it is short");
             let until = TimestampMs(self.clock.now_ms() - settled);
             let stats = self.compare(None, until, RepairScope::Incremental).await;
             cooldown = (stats.worked * COOLDOWN_FACTOR).min(COOLDOWN_MAX);
             if stats.failed == 0 {
                 self.markers.record_full_round();
-                began.checked_sub(WRITE_SETTLE_TIME).inspect(|until| catch_up.caught_up(*until));
+                began.checked_sub(settle_time).inspect(|until| catch_up.caught_up(*until));
                 (pause, retry) = (REPAIR_EVERY, RETRY_PAUSE);
             } else {
                 (pause, retry) = (retry, (retry * 2).min(REPAIR_EVERY));

@@ -44,7 +44,8 @@ impl Deployment {
         extra_args.extend(archive.map(|dir| format!("--archive.url={}", dir.display())));
 
         let second = Duration::from_secs(1);
-        let intervals = vec![("maintenance", 5 * second), ("archive", second), ("archive_scrub", second)];
+        let mut intervals = vec![("maintenance", 5 * second), ("archive", second), ("archive_scrub", second)];
+        intervals.extend(&options.intervals);
         let members = (0..options.nodes).collect();
         let mut cluster = Cluster::start_with(ClusterOptions { extra_args, intervals, ..options }).await?;
         cluster.tolerate(LogTolerance::Errors);

@@ -53,7 +53,10 @@ impl Bench {
         let key_flag = key.flag();
         let mut flags = vec!["--cluster.shards=1", "--storage.scrub.interval=1s"];
         flags.extend(setup.is_encrypted.then_some(key_flag.as_str()));
-        let options = ClusterOptions { nodes: setup.nodes, with_faults: true, ..ClusterOptions::default() };
+        // No write is in flight when a node starts, so it need not wait for any before it catches up.
+        let intervals = vec![("write_settle", Duration::from_secs(2))];
+        let options =
+            ClusterOptions { nodes: setup.nodes, with_faults: true, intervals, ..ClusterOptions::default() };
         let deployment = Deployment::start_with(options, None, &flags).await?;
 
         let mut model = Model::new(60);
