@@ -5,11 +5,13 @@
 
 use std::convert::Infallible;
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
-use saturn_api::ApiError;
-use saturn_ruler::rules::RuleGroup;
+use axum::response::{IntoResponse as _, Response};
+use saturn_api::{ApiError, Precondition, TextBody, entity_tag};
+use saturn_model::work;
+use saturn_ruler::rules::{RuleGroup, parse_group};
 
 use crate::stored::StoredGroup;
 
@@ -44,9 +46,49 @@ impl Client {
     }
 }
 
+/// A request to store a group.
+pub(super) struct GroupEdit {
+    pub(super) client: Client,
+    pub(super) precondition: Precondition,
+    pub(super) text: String,
+}
+
+impl<S: Send + Sync> FromRequest<S> for GroupEdit {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
+        let (mut parts, body) = request.into_parts();
+        let Ok(client) = Client::from_request_parts(&mut parts, state).await;
+        let precondition =
+            Precondition::from_request_parts(&mut parts, state).await.map_err(ApiError::into_response)?;
+        let TextBody(text) = TextBody::from_request(Request::from_parts(parts, body), state).await?;
+        Ok(Self { client, precondition, text })
+    }
+}
+
+impl GroupEdit {
+    /// Adds the settings that Grafana has not seen. The edit then fails if those change meanwhile.
+    pub(super) fn keep_hidden_settings(
+        &mut self,
+        groups: &[(StoredGroup, RuleGroup)],
+        namespace: &str,
+    ) -> Result<(), ApiError> {
+        // The tenant store reports the errors of an invalid group.
+        let Ok(saved) = parse_group(&self.text) else { return Ok(work::check()?) };
+        let Some((stored, original)) = original(groups, namespace, &saved)? else { return Ok(()) };
+        self.text = saved.to_yaml_with_settings_of(original);
+
+        if self.precondition.is_none() && stored.name.namespace == namespace && original.name == saved.name {
+            let tag = entity_tag(stored.document.text.as_deref().unwrap_or_default());
+            self.precondition = Precondition::OneOf(vec![tag]);
+        }
+        Ok(())
+    }
+}
+
 /// The stored group that Grafana is saving as `saved`. To rename or move a group, Grafana saves its rules under the new name, and
 /// then deletes the old group.
-pub(super) fn original<'a>(
+fn original<'a>(
     stored: &'a [(StoredGroup, RuleGroup)],
     namespace: &str,
     saved: &RuleGroup,

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use saturn_api::{
-    ApiError, Caller, Params, Precondition, Tenant, Tenants, TextBody, Warnings, entity_tag, success_of,
-};
+use saturn_api::{ApiError, Caller, Params, Precondition, Tenant, Tenants, Warnings, success_of};
 use saturn_cluster::Rejection;
 use saturn_ingest::{CountedRequests, DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
@@ -21,7 +19,7 @@ use saturn_ruler::slo::SLO_NAMESPACE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::grafana::{self, Client};
+use super::grafana::{Client, GroupEdit};
 use super::{error_response, plain, requested_consistency, tagged_yaml, yaml};
 use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
 use crate::service::Alerting;
@@ -320,24 +318,14 @@ pub(super) async fn set_group(
     Tenant(tenant): Tenant,
     Path(NamespacePath { namespace }): Path<NamespacePath>,
     caller: Caller,
-    client: Client,
-    mut precondition: Precondition,
-    TextBody(mut text): TextBody,
+    mut edit: GroupEdit,
 ) -> Result<Response, ApiError> {
     check_editable(&namespace)?;
-    // The tenant store reports the errors of an invalid group.
-    if client == Client::Grafana
-        && let Ok(saved) = parse_group(&text)
-    {
+    if edit.client == Client::Grafana {
         let groups = alerting.stored_groups(&tenant.id, ReadConsistency::Leader).await?;
-        if let Some((stored, original)) = grafana::original(&groups, &namespace, &saved)? {
-            text = saved.to_yaml_with_settings_of(original);
-            if precondition.is_none() && stored.name.namespace == namespace && original.name == saved.name {
-                let tag = entity_tag(stored.document.text.as_deref().unwrap_or_default());
-                precondition = Precondition::OneOf(vec![tag]);
-            }
-        }
+        edit.keep_hidden_settings(&groups, &namespace)?;
     }
+    let GroupEdit { text, precondition, .. } = edit;
     if let Err(rejection) = check_sources(&alerting, &tenant.id, &caller, &text)? {
         return Ok(error_response(rejection));
     }
