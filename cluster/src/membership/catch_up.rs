@@ -1,7 +1,6 @@
 //! Tracks whether this node is catching up, meaning that it may lack writes that a quorum has acknowledged.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -98,6 +97,7 @@ impl CatchUpState {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use super::*;
 
