@@ -10,7 +10,9 @@ mod system {
     use saturn_chaos_tests::remote_write::{
         NativeHistogram, compress, encode_labels, put_exemplar, put_histograms, put_series,
     };
-    use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
+    use saturn_chaos_tests::{
+        Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, eventually, now_ms,
+    };
 
     use crate::tenants::hostile_input::neighbour;
 
@@ -62,25 +64,38 @@ mod system {
         put_exemplar(request, &labels, &"\u{1f600}".repeat(120), (now_ms(), 1.0));
     }
 
-    /// Returns the status of each request.
-    async fn flood(endpoint: &Endpoint, fill: Filler, seed: u64) -> Result<Vec<u16>> {
+    async fn request(fill: Filler, seed: u64) -> Result<Vec<u8>> {
+        let building = tokio::task::spawn_blocking(move || {
+            let mut rng = Rng::with_seed(seed);
+            let mut request = Vec::new();
+            while request.len() < REQUEST_BYTES {
+                fill(&mut request, &mut rng);
+            }
+            compress(&request)
+        });
+        Ok(building.await?)
+    }
+
+    fn check_stored_or_full(response: &HttpResponse) -> Result<()> {
+        ensure!(
+            response.status == 204 || response.text.contains("err-saturn-node-series-limit"),
+            "{response:?}"
+        );
+        Ok(())
+    }
+
+    /// Returns whether the node has rejected anything.
+    async fn flood(endpoint: &Endpoint, fill: Filler, seed: u64) -> Result<bool> {
         let began = Instant::now();
-        let mut statuses = Vec::new();
+        let mut is_full = false;
         for number in (0..REQUESTS).take_while(|_| began.elapsed() < FLOOD_TIME_MAX) {
-            let body = tokio::task::spawn_blocking(move || {
-                let mut rng = Rng::with_seed(seed * REQUESTS + number);
-                let mut request = Vec::new();
-                while request.len() < REQUEST_BYTES {
-                    fill(&mut request, &mut rng);
-                }
-                compress(&request)
-            });
-            let response = endpoint.write_body(body.await?).await?;
-            let is_full = response.status == 503 || response.text.contains("err-saturn-node-series-limit");
-            ensure!(response.status == 204 || is_full, "{response:?}");
-            statuses.push(response.status);
+            let response = endpoint.write_body(request(fill, seed * REQUESTS + number).await?).await?;
+            if response.status != 503 {
+                check_stored_or_full(&response)?;
+            }
+            is_full |= response.status != 204;
         }
-        Ok(statuses)
+        Ok(is_full)
     }
 
     async fn survives(fill: Filler) -> Result<()> {
@@ -102,6 +117,13 @@ mod system {
         noisy.write_body(compress(&existing)).await?.check(204, "")?;
 
         for (round, tenant) in (0..).zip(["before-restart", "after-restart"]) {
+            // Concurrent requests may all get 503, so one that is alone shows that they can reach the storage.
+            let alone = request(fill, u64::MAX - round).await?;
+            eventually("a request of the flood is admitted", FLOOD_TIME_MAX, async || {
+                check_stored_or_full(&noisy.write_body(alone.clone()).await?).map(Some)
+            })
+            .await?;
+
             let is_done = AtomicBool::new(false);
             let flooding = async {
                 let senders = (0..SENDERS).map(|sender| flood(&noisy, fill, round * SENDERS + sender));
@@ -112,9 +134,7 @@ mod system {
             let quiet = cluster.endpoint(0, tenant);
             let (flooded, rounds) = tokio::join!(flooding, neighbour(&quiet, &is_done));
             cluster.process(0)?.check_running()?;
-            let statuses = flooded?.concat();
-            ensure!(statuses.iter().any(|status| *status != 503), "no request has reached the storage");
-            ensure!(statuses.iter().any(|status| *status != 204), "the flood has not filled the node");
+            ensure!(flooded?.contains(&true), "the flood has not filled the node");
             ensure!(rounds.context("another tenant")? >= 3);
 
             existing.clear();
