@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, mpsc};
 use url::Url;
 
 use crate::cipher::Cipher;
-use crate::error::{ArchiveError, response_of};
+use crate::error::{ArchiveError, LOOK_UP, response_of};
 
 /// Timeout of one request. A part of a multipart upload has 10 MiB.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
@@ -264,7 +264,7 @@ impl Bucket {
     /// The size of an object.
     pub(crate) async fn size(&self, name: &str) -> Result<u64, ArchiveError> {
         let found = self.store.head(&Path::from(name)).await;
-        found.map(|found| found.size).map_err(|error| ArchiveError::from_store(name, "look up", error))
+        found.map(|found| found.size).map_err(|error| ArchiveError::from_store(name, LOOK_UP, error))
     }
 
     /// Whether an object exists.

@@ -4,6 +4,8 @@ use std::error::Error;
 
 use object_store::RetryError;
 
+/// The operation that is a HEAD request, whose response has no body.
+pub(crate) const LOOK_UP: &str = "look up";
 /// The codes with which stores say that an object, rather than its bucket, does not exist.
 const MISSING_CODES: [&str; 4] = ["NoSuchKey", "BlobNotFound", "NoSuchObject", "NotFound"];
 /// The codes of refusals that may concern only one object, because of its storage class or its permissions.
@@ -95,12 +97,14 @@ impl ArchiveError {
 
     /// Stores use each status for several causes, and name the cause in the body.
     pub(crate) fn from_store(name: &str, doing: &str, error: object_store::Error) -> Self {
-        let body = response_of(&error).and_then(RetryError::body).unwrap_or_default();
+        let response = response_of(&error);
+        let body = response.and_then(RetryError::body).unwrap_or_default();
         let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
         let code = code.map_or("", |(code, _)| code);
-        // Responses to HEAD requests have no body, and neither do the errors of a directory.
+        // The errors of a directory have no code either.
+        let has_no_code = response.is_none() || doing == LOOK_UP;
         let is_missing = matches!(error, object_store::Error::NotFound { .. })
-            && (body.trim().is_empty() || MISSING_CODES.contains(&code));
+            && (has_no_code || MISSING_CODES.contains(&code));
         let is_refused = REFUSAL_CODES.contains(&code);
 
         let doing = format!("{doing} {name}");
@@ -168,6 +172,7 @@ mod tests {
             (404, document("NoSuchBucket"), "outage"),
             (404, document("ContainerNotFound"), "outage"),
             (404, "default backend - 404".to_owned(), "outage"),
+            (404, String::new(), "outage"),
             (403, document("InvalidObjectState"), "refused"),
             (409, document("BlobArchived"), "refused"),
             (403, document("AccessDenied"), "refused"),

@@ -19,7 +19,7 @@ use crate::index::{
 use crate::object_upload::{self, ObjectSpec, UploadOutcome};
 use crate::ownership::{self, NotOwner, Owner};
 use crate::parquet_export;
-use crate::view::{ArchiveView, format_error};
+use crate::view::ArchiveView;
 
 /// Time between two listings of a shard's objects.
 const LIST_EVERY: Duration = Duration::from_secs(3600);
@@ -352,7 +352,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
         objects_in(&self.index, span.range()).iter().map(|(_, object)| object.revision).max().unwrap_or(0)
     }
 
-    /// Reads the objects of a time range. Also returns the sample count and error of each unreadable one.
+    /// Reads the objects of a time range. Also returns the sample count and error of each lost one. An object that the
+    /// store refuses still exists, so it is an error that no operator can accept.
     pub(crate) async fn load(
         &self,
         range: std::ops::Range<i64>,
@@ -361,7 +362,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         for (span, object) in objects_in(&self.index, range) {
             match self.round.view.load(span, object, pending_deletions(&self.index, span, object)).await {
                 Ok(stored) => objects.push(stored),
-                Err(error) if error.is_unreadable() => lost.push((object.samples, error)),
+                Err(error) if error.is_loss() => lost.push((object.samples, error)),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -384,11 +385,6 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let samples: u64 = existing.iter().map(|(_, object)| object.samples).sum();
         self.group.fetch_missing_samples(span).await?;
         let (replaced, lost) = self.load(span.range()).await?;
-        // A refused object still exists, and may have samples that no count reveals.
-        if let Some((_, refusal)) = lost.iter().find(|(_, error)| !error.is_loss() && !accepts_loss) {
-            return Ok(Some(format_error(refusal)));
-        }
-
         let accepted: u64 = lost.iter().filter(|_| accepts_loss).map(|(samples, _)| samples).sum();
         let (key, replaced) = (span.key(), Arc::new(replaced));
         let spec = ObjectSpec {

@@ -160,8 +160,9 @@ impl Attempt<'_> {
             Ok(true) => Verdict::Complete,
             Ok(false) => verdict,
             Err(error) => match verdict {
+                // Lost objects are no error, so the archive may still have the samples.
                 Verdict::NoSource(reason) => {
-                    Verdict::NoSource(format!("{reason}, and the archive fails: {error:#}"))
+                    Verdict::Waiting(format!("{reason}, and the archive fails: {error:#}"))
                 }
                 verdict => verdict,
             },

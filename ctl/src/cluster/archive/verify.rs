@@ -55,6 +55,9 @@ struct VerifyReport {
     samples: u64,
     bytes: u64,
     damage: Vec<String>,
+    /// The errors of the objects that the store has not served.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unchecked: Vec<String>,
 }
 
 /// The result for one shard.
@@ -95,7 +98,13 @@ pub(super) async fn run(api: &ApiClient, args: &VerifyArgs, output: Output) -> a
     }
 
     output.print(&report, describe)?;
-    Ok(if report.damage.is_empty() { Exit::Success } else { Exit::Problem })
+    Ok(if !report.damage.is_empty() {
+        Exit::Problem
+    } else if !report.unchecked.is_empty() {
+        Exit::Incomplete
+    } else {
+        Exit::Success
+    })
 }
 
 /// Checks the shards of the bucket that are not in `checks` yet.
@@ -157,6 +166,12 @@ async fn check_shard(
                 outcome.report.series += series;
                 outcome.report.samples += samples;
             }
+            Err(error) if ArchiveError::is_outage(&error) => return Err(error),
+            Err(error)
+                if ArchiveError::is_unreadable_object(&error) && !ArchiveError::is_lost_object(&error) =>
+            {
+                outcome.report.unchecked.push(format!("{error:#}"));
+            }
             Err(error) => {
                 outcome.report.damage.push(format!("{error:#}"));
                 outcome.damaged.push(name);
@@ -191,7 +206,7 @@ async fn summarize(bucket: &Bucket, checks: &BTreeMap<ShardId, ShardCheck>) -> a
     let owner = Owner::read(bucket).await?;
 
     let mut all = VerifyReport::default();
-    for VerifyReport { shards, objects, series, samples, bytes, damage } in
+    for VerifyReport { shards, objects, series, samples, bytes, damage, unchecked } in
         checks.values().map(|check| &check.report)
     {
         all.shards += shards;
@@ -200,6 +215,7 @@ async fn summarize(bucket: &Bucket, checks: &BTreeMap<ShardId, ShardCheck>) -> a
         all.samples += samples;
         all.bytes += bytes;
         all.damage.extend_from_slice(damage);
+        all.unchecked.extend_from_slice(unchecked);
     }
 
     let Some(stated) = checks.values().filter_map(|check| check.stated_shards).max() else { return Ok(all) };
@@ -237,9 +253,10 @@ fn describe(report: &VerifyReport) -> String {
         pluralize(report.samples, "sample"),
         format_bytes(report.bytes)
     );
-    match &report.damage[..] {
-        [] => text += "the archive is intact\n",
-        damage => damage.iter().for_each(|what| text += &format!("DAMAGED: {what}\n")),
+    report.damage.iter().for_each(|what| text += &format!("DAMAGED: {what}\n"));
+    report.unchecked.iter().for_each(|why| text += &format!("NOT CHECKED: {why}\n"));
+    if report.damage.is_empty() && report.unchecked.is_empty() {
+        text += "the archive is intact\n";
     }
     text
 }

@@ -54,7 +54,7 @@ impl Archiver {
         let catalogues = Catalogues::list(self.view.bucket(), ShardId(0)).await?;
         let latest = async { self.read_state(catalogues.latest().await?).await }.await;
         let Some(at_ms) = at_ms else {
-            let latest = latest.map_err(|error| match ArchiveError::is_unreadable_object(&error) {
+            let latest = latest.map_err(|error| match ArchiveError::is_lost_object(&error) {
                 true => error.context("the latest state is unreadable: restore an earlier one with --at"),
                 false => error,
             })?;

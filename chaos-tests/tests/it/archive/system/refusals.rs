@@ -11,6 +11,8 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use saturn_chaos_tests::damage::{FileKind, flip_bit};
+use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, ObjectStore, eventually};
 
 use crate::archive::{ARCHIVED_WITHIN, DAY, DAYS, INTERVALS, fill, first_day, wait_archived};
@@ -83,18 +85,74 @@ async fn wait_for_day(cluster: &Cluster, day: i64, samples: u64) -> Result<()> {
 }
 
 async fn wait_for_obstacle(cluster: &Cluster, code: &str) -> Result<()> {
-    let missing = eventually("the refusal is named", ARCHIVED_WITHIN, async || {
-        let missing = format!("{:?}", cluster.spawn_saturnctl(0, &["shard", "missing"]).await?);
-        ensure!(missing.contains(code), "{missing}");
-        Ok(Some(missing))
+    let range = eventually("the refusal is named", ARCHIVED_WITHIN, async || {
+        let listing = cluster
+            .spawn_saturnctl(0, &["shard", "missing"])
+            .await?
+            .unwrap_or_else(|error| error.to_string());
+        Ok(listing.lines().find(|line| line.contains(code)).map(str::to_owned))
     })
     .await?;
-    ensure!(missing.contains("waiting") && !missing.contains("no source"), "{missing}");
+    ensure!(range.contains("waiting:"), "{range}");
     Ok(())
 }
 
+async fn check_verification(cluster: &Cluster, gate: &Gate) -> Result<()> {
+    for (code, expected) in
+        [("InvalidObjectState", "exit status: 6"), ("RequestTimeTooSkewed", "exit status: 1")]
+    {
+        *gate.refusal.lock() = Some(Refusal { code, path: "/day/".to_owned() });
+        let said = format!("{:?}", cluster.spawn_saturnctl(0, &["archive", "verify"]).await?);
+        ensure!(said.contains(expected) && said.contains(code) && !said.contains("DAMAGED"), "{said}");
+    }
+    Ok(())
+}
+
+async fn check_healing(cluster: &mut Cluster, gate: &Gate, samples_per_day: u64) -> Result<()> {
+    cluster.tolerate(LogTolerance::Errors);
+    cluster.flush_and_compact().await?;
+    cluster.terminate(0).await?;
+    for table in FileKind::Samples.files(&cluster.nodes()[0].data_dir) {
+        flip_bit(&table, 100, 0)?;
+    }
+    *gate.refusal.lock() = Some(Refusal { code: "InvalidAccessKeyId", path: "/day/".to_owned() });
+    cluster.restart(0).await?;
+    cluster.endpoint(0, "old").post_form("/api/v1/admin/tsdb/scrub", &[]).await?;
+    wait_for_obstacle(cluster, "InvalidAccessKeyId").await?;
+
+    *gate.refusal.lock() = None;
+    for day in 0..DAYS {
+        wait_for_day(cluster, day, samples_per_day).await?;
+    }
+    Ok(())
+}
+
+/// A late sample must be merged with an object that the store refuses, whose raw samples the node lacks.
+async fn check_refused_upload(environment: &[(String, String)], gate: &Gate, samples: u64) -> Result<()> {
+    let cluster = start_node(environment).await?;
+    cluster.spawn_saturnctl(0, &["archive", "restore", "--yes", "--samples", "0"]).await??;
+    *gate.refusal.lock() = Some(Refusal { code: "AccessDenied", path: "/day/".to_owned() });
+    let late = Series::new(&[("__name__", "late")], &[(first_day() + 1, 1.0)]);
+    cluster.endpoint(0, "old").write(&[late]).await?.check(204, "")?;
+    cluster.flush_and_compact().await?;
+
+    for command in [&["archive", "save"][..], &["archive", "save", "--accept-loss"]] {
+        let said = format!("{:?}", cluster.spawn_saturnctl(0, command).await?);
+        ensure!(said.contains("AccessDenied") && !said.contains("object-lost"), "{said}");
+    }
+    *gate.refusal.lock() = None;
+    eventually("the archive has all samples", ARCHIVED_WITHIN, async || {
+        cluster.spawn_saturnctl(0, &["archive", "save"]).await??;
+        let verified = cluster.spawn_saturnctl(0, &["archive", "verify"]).await??;
+        ensure!(verified.contains(&format!(" {} samples", samples + 1)), "{verified}");
+        Ok(Some(()))
+    })
+    .await?;
+    cluster.finish().await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_waits_for_refused_objects_and_reports_no_loss() -> Result<()> {
+async fn refused_objects_are_awaited_and_never_count_as_lost() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let store = ObjectStore::start(dir.path()).await?;
     let gate =
@@ -112,7 +170,7 @@ async fn a_restore_waits_for_refused_objects_and_reports_no_loss() -> Result<()>
     wait_archived(&cluster, 0, samples).await?;
     cluster.finish().await?;
 
-    let cluster = start_node(&environment).await?;
+    let mut cluster = start_node(&environment).await?;
     *gate.refusal.lock() = Some(Refusal { code: "RequestTimeTooSkewed", path: "/day/".to_owned() });
     let restore = cluster.spawn_saturnctl(0, &["archive", "restore", "--yes"]);
     wait_for_obstacle(&cluster, "RequestTimeTooSkewed").await?;
@@ -128,5 +186,10 @@ async fn a_restore_waits_for_refused_objects_and_reports_no_loss() -> Result<()>
     }
     let reports = format!("{:?} {}", restore.await?, cluster.log_text(0)?);
     ensure!(!reports.contains("object-lost") && !reports.contains("err-saturn-data-loss"), "{reports}");
-    cluster.finish().await
+    check_verification(&cluster, &gate).await?;
+    *gate.refusal.lock() = None;
+    check_healing(&mut cluster, &gate, samples_per_day).await?;
+    cluster.finish().await?;
+
+    check_refused_upload(&environment, &gate, samples).await
 }
