@@ -90,11 +90,17 @@ async fn a_group_keeps_its_settings_when_it_is_edited_or_moved() -> Result<()> {
     // Now two groups have these rules, and only one is a shadow.
     set_rules(&endpoint, "old", &serde_json::to_string(&Group { name: "web".into(), ..group.clone() })?)
         .await?;
-    grafana.save("third", &group).await?.check(409, "different settings")?;
-
-    group.rules.pop();
+    grafana
+        .save("third", &Group { name: "back".into(), ..group.clone() })
+        .await?
+        .check(409, "different settings")?;
     grafana.save("third", &group).await?.check(202, "")?;
-    ensure!(stored(&endpoint, "third/front").await? == serde_json::to_value(&group)?);
+    ensure!(stored(&endpoint, "third/front").await? == expected);
+
+    // Another team's rules with the same names and expressions are a new group.
+    group.rules[0].insert("labels".into(), json!({"team": "mail"}));
+    grafana.save("mail", &group).await?.check(202, "")?;
+    ensure!(stored(&endpoint, "mail/front").await? == serde_json::to_value(&group)?);
     cluster.finish().await
 }
 

@@ -11,7 +11,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{ApiError, Precondition, TextBody, entity_tag};
 use saturn_model::work;
-use saturn_ruler::rules::{RuleGroup, parse_group};
+use saturn_ruler::rules::{Rule, RuleGroup, parse_group};
 
 use crate::stored::StoredGroup;
 
@@ -99,8 +99,15 @@ fn original<'a>(
         return Ok(same_name);
     }
 
-    let saved_rules = sorted_rules(saved);
-    let mut same_rules = stored.iter().filter(|(_, group)| sorted_rules(group) == saved_rules);
+    let mut copies = Vec::from_iter(stored.iter().filter(|(_, group)| has_same_rules(group, saved)));
+    // A rename keeps the namespace, and a move keeps the name.
+    let is_near = |(stored, group): &&(StoredGroup, RuleGroup)| {
+        stored.name.namespace == namespace || group.name == saved.name
+    };
+    if copies.iter().any(is_near) {
+        copies.retain(is_near);
+    }
+    let mut same_rules = copies.into_iter();
     let Some(first) = same_rules.next() else { return Ok(None) };
     let result = |(_, group): &(StoredGroup, RuleGroup)| saved.to_yaml_with_settings_of(group);
     match same_rules.find(|other| result(other) != result(first)) {
@@ -110,14 +117,17 @@ fn original<'a>(
                 [first, other].map(|(stored, group)| format!("{}/{}", stored.name.namespace, group.name));
             Err(ApiError::conflict(format!(
                 "the groups {first} and {other} have these rules, with different settings that Grafana does not show: \
-                 make this change with `saturnctl rules`"
+                 rename the group in its file, and run `saturnctl rules load`"
             )))
         }
     }
 }
 
-fn sorted_rules(group: &RuleGroup) -> Vec<[&str; 2]> {
-    let mut rules = Vec::from_iter(group.rules.iter().map(|rule| [rule.name.as_str(), rule.expr.trim()]));
-    rules.sort_unstable();
-    rules
+/// Grafana can reorder the rules while it renames a group.
+fn has_same_rules(one: &RuleGroup, other: &RuleGroup) -> bool {
+    let is_same = |a: &Rule, b: &Rule| {
+        a.name == b.name && a.expr.trim() == b.expr.trim() && a.labels == b.labels && a.kind == b.kind
+    };
+    one.rules.len() == other.rules.len()
+        && one.rules.iter().all(|rule| other.rules.iter().any(|candidate| is_same(rule, candidate)))
 }
