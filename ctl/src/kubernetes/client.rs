@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
-use reqwest::{RequestBuilder, Response, StatusCode};
-use saturn_formats::kubernetes::retry_delay;
+use reqwest::{RequestBuilder, StatusCode};
+use saturn_formats::kubernetes::{reconnect_delay, retry_delay};
 use saturn_tls::{ClientOptions, Trust};
 use serde_json::Value;
 
@@ -114,12 +114,10 @@ impl KubernetesClient {
         request: RequestBuilder,
         expected: StatusCode,
     ) -> anyhow::Result<Option<Value>> {
-        let response = self.send_with_retries(&request).await?;
-        let status = response.status();
+        let Reply { status, body, .. } = self.send_with_retries(&request).await?;
         if status == expected {
             return Ok(None);
         }
-        let body = response.bytes().await.context("the response of the Kubernetes API was interrupted")?;
         let body = serde_json::from_slice::<Value>(&body);
         if !status.is_success() {
             let body = body.unwrap_or_default();
@@ -131,20 +129,37 @@ impl KubernetesClient {
         Ok(Some(body.context("invalid response from the Kubernetes API")?))
     }
 
-    async fn send_with_retries(&self, request: &RequestBuilder) -> anyhow::Result<Response> {
+    /// Each request of this client has the same effect if it arrives twice.
+    async fn send_with_retries(&self, request: &RequestBuilder) -> anyhow::Result<Reply> {
         let mut retries = 0;
         loop {
             let attempt = request.try_clone().context("invalid request to the Kubernetes API")?;
-            let attempt = attempt.bearer_auth(crate::read_password(&self.token_file)?);
-            let response = attempt.send().await.context("cannot reach the Kubernetes API")?;
-
-            let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-            match retry_delay(response.status().as_u16(), retry_after.unwrap_or_default(), retries) {
-                Some(delay) => tokio::time::sleep(delay).await,
-                None => return Ok(response),
-            }
+            let reply = Reply::to(attempt.bearer_auth(crate::read_password(&self.token_file)?)).await;
+            let delay = match &reply {
+                Ok(reply) => retry_delay(reply.status.as_u16(), &reply.retry_after, retries),
+                Err(error) if error.is_timeout() => None,
+                Err(_) => reconnect_delay(retries),
+            };
+            let Some(delay) = delay else { return reply.context("cannot reach the Kubernetes API") };
+            tokio::time::sleep(delay).await;
             retries += 1;
         }
+    }
+}
+
+/// A complete response.
+struct Reply {
+    status: StatusCode,
+    retry_after: String,
+    body: Vec<u8>,
+}
+
+impl Reply {
+    async fn to(request: RequestBuilder) -> reqwest::Result<Self> {
+        let response = request.send().await?;
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let retry_after = retry_after.unwrap_or_default().to_owned();
+        Ok(Self { status: response.status(), retry_after, body: response.bytes().await?.into() })
     }
 }
 
@@ -157,7 +172,9 @@ mod tests {
     use super::*;
 
     /// Throttles every other request, as `tooManyRequests` does in k8s.io/apiserver (`pkg/server/filters`).
+    /// The first connection is lost.
     async fn throttling_server(listener: TcpListener) -> anyhow::Result<()> {
+        drop(listener.accept().await?);
         for number in 0.. {
             let mut connection = BufReader::new(listener.accept().await?.0);
             let mut head = String::new();
@@ -177,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn throttled_requests_are_repeated() -> anyhow::Result<()> {
+    async fn throttled_and_lost_requests_are_repeated() -> anyhow::Result<()> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let token = tempfile::NamedTempFile::new()?;
         std::fs::write(&token, "token")?;

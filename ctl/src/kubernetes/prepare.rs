@@ -51,7 +51,9 @@ pub(super) async fn run(api: anyhow::Result<ApiClient>, release: &Release) -> an
 
     create_secrets(&kubernetes, release).await?;
     if is_resized {
-        delete_stateful_set(&kubernetes, release).await?;
+        let advice =
+            "cannot replace the StatefulSet for the new storage.size. Its pods keep running: upgrade again";
+        delete_stateful_set(&kubernetes, release).await.context(advice)?;
     }
     Ok(())
 }

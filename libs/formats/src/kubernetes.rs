@@ -25,6 +25,11 @@ pub fn retry_delay(status: u16, retry_after: &str, retries: u32) -> Option<Durat
     Some(Duration::from_secs(seconds.min(RETRY_SECONDS_MAX)))
 }
 
+/// Likewise for a request whose connection has failed. The caller must know that it can be repeated.
+pub fn reconnect_delay(retries: u32) -> Option<Duration> {
+    (retries < RETRIES_MAX).then_some(Duration::from_secs(1))
+}
+
 /// An Event, and the path to post it to. Its name is the same in all processes, so a conflict means that it exists.
 pub struct Warning {
     /// The collection of the object's namespace.
