@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ffi::CStr;
 use std::{ptr, slice};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use rdkafka::bindings::{rd_kafka_header_get_all, rd_kafka_message_headers};
 use rdkafka::message::{BorrowedMessage, Message as _};
 use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
@@ -149,18 +149,18 @@ fn check_version(format: RecordFormat, record: &Record) -> anyhow::Result<()> {
 }
 
 fn tenant_of(config: &TopicConfig, record: &Record) -> anyhow::Result<TenantId> {
-    let text = |bytes| std::str::from_utf8(bytes).ok();
-    let header =
-        |name: &str| record.header(name).or_else(|| record.header(&name.to_lowercase())).and_then(text);
+    let header = |name: &str| record.header(name).or_else(|| record.header(&name.to_lowercase()));
     let mut in_headers = TENANT_HEADERS.into_iter().filter_map(header);
     let in_header = in_headers.next();
     anyhow::ensure!(
         in_headers.all(|other| Some(other) == in_header),
         "record headers specify conflicting tenants"
     );
-    let named =
-        in_header.or(record.key.as_deref().and_then(text).filter(|_| config.format == RecordFormat::Mimir));
-    let tenant = named.map_or_else(|| Ok(config.tenant.clone()), TenantId::new)?;
+    let named = in_header.or(record.key.as_deref().filter(|_| config.format == RecordFormat::Mimir));
+    let tenant = match named {
+        Some(name) => TenantId::new(str::from_utf8(name).context("the tenant of the record is not UTF-8")?)?,
+        None => config.tenant.clone(),
+    };
     ensure!(
         tenant == config.tenant || config.tenants.iter().any(|allowed| allowed.matches(&tenant)),
         "the record is for tenant {tenant}, which the topic may not write to: add it to `tenants` in the sources \
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn records_select_only_the_tenants_that_their_topic_lists() {
-        let tenant = |format: &str, tenants: &[&str], key: &str, header: Option<&str>| {
+        let tenant = |format: &str, tenants: &[&str], key: &[u8], header: Option<&[u8]>| {
             let config =
                 json!({"brokers": [], "topic": "t", "format": format, "tenant": "shop", "tenants": tenants});
             let record = Record {
@@ -214,12 +214,14 @@ mod tests {
             tenant_of(&serde_json::from_value(config).unwrap(), &record).ok().map(|tenant| tenant.to_string())
         };
 
-        assert_eq!(tenant("text", &[], "payroll", None).as_deref(), Some("shop"));
-        assert_eq!(tenant("text", &[], "", Some("shop")).as_deref(), Some("shop"));
-        assert_eq!(tenant("text", &[], "", Some("payroll")), None);
-        assert_eq!(tenant("text", &["~team-*"], "", Some("payroll")), None);
-        assert_eq!(tenant("text", &["~team-*"], "", Some("team-a")).as_deref(), Some("team-a"));
-        assert_eq!(tenant("mimir", &[], "payroll", None), None);
-        assert_eq!(tenant("mimir", &["payroll"], "payroll", None).as_deref(), Some("payroll"));
+        assert_eq!(tenant("text", &[], b"payroll", None).as_deref(), Some("shop"));
+        assert_eq!(tenant("text", &[], b"", Some(b"shop")).as_deref(), Some("shop"));
+        assert_eq!(tenant("text", &[], b"", Some(b"payroll")), None);
+        assert_eq!(tenant("text", &["~team-*"], b"", Some(b"payroll")), None);
+        assert_eq!(tenant("text", &["~team-*"], b"", Some(b"team-a")).as_deref(), Some("team-a"));
+        assert_eq!(tenant("mimir", &[], b"payroll", None), None);
+        assert_eq!(tenant("mimir", &["payroll"], b"payroll", None).as_deref(), Some("payroll"));
+        assert_eq!(tenant("text", &["~*"], b"", Some(b"\xe9quipe")), None);
+        assert_eq!(tenant("mimir", &["~*"], b"\xe9quipe", None), None);
     }
 }
