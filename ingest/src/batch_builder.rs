@@ -425,16 +425,16 @@ impl<'a> BatchBuilder<'a> {
         cached.map(|fingerprint| self.admit(series, fingerprint)).transpose()
     }
 
-    /// Like [`Self::add`], for a series that is one sample of `point`.
+    /// Like [`Self::add`], for a series that is one sample. See [`Point::is_implied`].
     pub(crate) fn add_point(
         &mut self,
         series: &impl DecodedSeries,
-        point: &Point,
+        is_implied: bool,
     ) -> Result<bool, WireError> {
         let rejected = self.written.rejects.samples;
         let is_added = self.add(series)?;
         if self.written.rejects.samples > rejected {
-            self.written.rejects.attributed.add(point.is_implied);
+            self.written.rejects.attributed.add(is_implied);
         }
         Ok(is_added)
     }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use saturn_formats::decoders::{HaPairs, Point, Points, Temporality, WrongUnit};
+use saturn_formats::decoders::{DataPointCount, HaPairs, Point, Points, Temporality, WrongUnit};
 use saturn_formats::prometheus::relabel::{LabelMap, RelabelRule, relabel};
 use saturn_model::{append_label_pair, decode_label_pairs};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -74,9 +74,22 @@ pub(crate) async fn write_relabeled(
     replicas.keep(labels.indexes.iter().copied());
     let mut written = ha_tracker::write(writer, batches, Arc::new(labels), replicas).await?;
     written.join(dropped);
-    written.join(deltas::add(writer, deltas, source).await?);
+    written.join(add_deltas(writer, deltas, source).await?);
     written.rejects.add_skipped(points);
     writer.ingest.metrics.ignored_values.inc_by(points.skipped.ignored as u64);
+    Ok(written)
+}
+
+async fn add_deltas(
+    writer: &TenantWriter,
+    deltas: Vec<(&str, &Point)>,
+    source: DeltaSource,
+) -> Result<WriteSummary, IngestError> {
+    let mut sent = DataPointCount::default();
+    deltas.iter().for_each(|(_, point)| sent.add(point.is_implied));
+    let mut written = deltas::add(writer, deltas, source).await?;
+    // Shard leaders report only samples.
+    written.rejects.attributed = sent.share(written.rejects.samples);
     Ok(written)
 }
 

@@ -89,12 +89,11 @@ impl Rejections {
         self.attributed.join(DataPointCount { data_points: count, samples: count });
     }
 
-    /// The number of rejected data points of an OTLP request. Replicas and shard leaders report only samples, which are
+    /// The number of rejected data points of an OTLP request. Replicas report only samples, which are
     /// assumed to come from average data points.
     pub(crate) fn data_points(&self, request: DataPointCount) -> usize {
-        let other_samples = self.samples.saturating_sub(self.attributed.samples);
-        let others = (other_samples * request.data_points).div_ceil(request.samples.max(1));
-        (self.attributed.data_points + others).max(self.samples.min(1))
+        let others = request.share(self.samples.saturating_sub(self.attributed.samples));
+        self.attributed.data_points + others.data_points
     }
 
     /// Adds new series that the replicas rejected.

@@ -160,12 +160,12 @@ impl TenantWriter {
                     .then(|| zero_before(point, dedup))
                     .flatten();
                 if let Some(zero) = &zero
-                    && builder.add(&Labelled(labels, zero))?
+                    && builder.add_point(&Labelled(labels, zero), true)?
                 {
                     derived.push(indexes.len());
                     indexes.push(at);
                 }
-                if builder.add_point(&Labelled(labels, point), point)? {
+                if builder.add_point(&Labelled(labels, point), point.is_implied)? {
                     indexes.push(at);
                 }
             }
@@ -214,7 +214,7 @@ impl TenantWriter {
         let mut indexes = Vec::with_capacity(points.iter().len());
         let batches = self.build_shared(points.bytes(), shares, |builder, at| {
             let point = points.point(*at);
-            if builder.add_point(&Labelled(points.labels(*at), point), point)? {
+            if builder.add_point(&Labelled(points.labels(*at), point), point.is_implied)? {
                 indexes.push(*at);
             }
             Ok(())

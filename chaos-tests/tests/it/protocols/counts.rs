@@ -71,7 +71,13 @@ async fn otlp_counts_rejected_data_points_rather_than_samples() -> Result<()> {
         json!({"name": "wait", "histogram": {"aggregationTemporality": 2, "dataPoints": [point]}})
     };
 
+    let mut delta = histogram(now);
+    delta["histogram"]["aggregationTemporality"] = 1.into();
+    delta["histogram"]["dataPoints"][0]["attributes"] =
+        json!([{"key": "long", "value": {"stringValue": "x".repeat(9000)}}]);
+
     for (tenant, metrics, rejected) in [
+        ("shop", [gauge(now), delta, gauge(now)], "1"),
         ("shop", [gauge(now), histogram(tomorrow), gauge(now)], "1"),
         ("shop", [gauge(tomorrow), histogram(now), gauge(0)], "2"),
         ("full", [gauge(now), histogram(now), gauge(0)], "3"),

@@ -29,6 +29,13 @@ impl DataPointCount {
         self.data_points += usize::from(!is_implied);
     }
 
+    /// The part with this many samples, if it has data points of average size.
+    #[must_use]
+    pub fn share(self, samples: usize) -> Self {
+        let data_points = (samples * self.data_points).div_ceil(self.samples.max(1));
+        Self { data_points: data_points.min(self.data_points), samples }
+    }
+
     /// Adds another count.
     pub fn join(&mut self, other: Self) {
         self.samples += other.samples;
