@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::jobs::{ENDPOINT_KEYS, SPEC_KEYS, items};
 use super::references::http_paths;
-use super::standalone::is_discovery;
+use super::standalone::{HTTP2_KEY, is_discovery};
 
 /// The fields that the conversions read by name. The first two only choose how Prometheus discovers the same targets, and
 /// the labels of nodes are always attached.
@@ -75,10 +75,14 @@ pub(super) fn of_probe(spec: &Value) -> BTreeSet<String> {
     unknown_paths(spec, "", &Vec::from_iter(standalone_paths(&PROBE).chain(of_prober)))
 }
 
-/// An unsupported field of a discovery makes the whole object invalid instead.
+/// Any other unsupported field of a discovery makes the whole object invalid instead.
 pub(super) fn of_scrape_config(spec: &Value) -> BTreeSet<String> {
     let mut ignored = unknown_paths(spec, "", &Vec::from_iter(standalone_paths(&SCRAPE_CONFIG)));
-    ignored.retain(|path| !is_discovery(path));
+    for list in Vec::from_iter(ignored.extract_if(.., |path| is_discovery(path))) {
+        if items(&spec[&list]).any(|entry| entry[HTTP2_KEY] == true) {
+            ignored.insert(format!("{list}.{HTTP2_KEY}"));
+        }
+    }
     ignored
 }
 
@@ -91,8 +95,7 @@ fn unknown_paths(value: &Value, prefix: &str, known: &[String]) -> BTreeSet<Stri
     let mut unknown = BTreeSet::from_iter(items(value).flat_map(|item| unknown_paths(item, prefix, known)));
     for (key, value) in value.as_object().into_iter().flatten() {
         let path = format!("{prefix}{key}");
-        // The agent uses only HTTP/1.1.
-        let is_met = key.eq_ignore_ascii_case("enableHttp2") && value == false;
+        let is_met = key.eq_ignore_ascii_case(HTTP2_KEY) && value == false;
         if is_met || value.is_null() || value == "" || known.contains(&path) {
             continue;
         }
@@ -130,7 +133,7 @@ mod tests {
         let probe = json!({"prober": {"url": "a", "noProxy": "b"}, "targets": {"staticConfig": {"static": []}, "route": {}}});
         assert_eq!(Vec::from_iter(of_probe(&probe)), ["targets.route"]);
 
-        let config = json!({"staticConfigs": [{}], "enableHTTP2": true, "nameValidationScheme": "Legacy"});
-        assert_eq!(Vec::from_iter(of_scrape_config(&config)), ["enableHTTP2"]);
+        let config = json!({"staticConfigs": [{}], "httpSDConfigs": [{"enableHTTP2": true}], "enableHTTP2": true, "nameValidationScheme": "Legacy"});
+        assert_eq!(Vec::from_iter(of_scrape_config(&config)), ["enableHTTP2", "httpSDConfigs.enableHTTP2"]);
     }
 }

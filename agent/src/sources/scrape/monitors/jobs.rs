@@ -187,6 +187,12 @@ pub(super) fn copy_settings(spec: &Value, endpoint: &Value, job: &mut Map<String
         job.extend(set.filter(|(_, value)| value != ""));
     }
     job.entry("fallback_scrape_protocol").or_insert(json!("PrometheusText0.0.4"));
+    // The target chooses among the offered protocols, so one that the agent cannot read need not be offered.
+    if let Some(protocols) =
+        job.get_mut("scrape_protocols").and_then(Value::as_array_mut).filter(|all| all.len() > 1)
+    {
+        protocols.retain(|protocol| protocol != "OpenMetricsText2.0.0");
+    }
     if let Some(factor) = job.get_mut("native_histogram_min_bucket_factor")
         && let Some(number) = factor.as_str().and_then(quantity)
     {

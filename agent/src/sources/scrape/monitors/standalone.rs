@@ -46,6 +46,9 @@ const DISCOVERY_KEYS: [&str; 25] = [
     "attachMetadata",
 ];
 
+/// The agent uses only HTTP/1.1, so this key has no effect.
+pub(super) const HTTP2_KEY: &str = "enableHTTP2";
+
 type Settings = Map<String, Value>;
 
 /// The settings that both kinds have. `job` has the HTTP settings.
@@ -229,6 +232,9 @@ fn discovery(
     );
 
     for (key, value) in entry.as_object().into_iter().flatten().filter(|(key, _)| !is_http_key(key)) {
+        if key == HTTP2_KEY {
+            continue;
+        }
         ensure!(DISCOVERY_KEYS.contains(&key.as_str()), "{key} is not supported");
         let value = match key.as_str() {
             "role" | "scheme" => lowercase(value),
@@ -321,6 +327,8 @@ mod tests {
             "metricsPath": "/m",
             "ec2SDConfigs": [],
             "staticConfigs": [{"targets": ["a:1"], "labels": {"camelCase": "b"}}],
+            "httpSDConfigs": [{"url": "http://a", "enableHTTP2": false}],
+            "scrapeProtocols": ["OpenMetricsText2.0.0", "PrometheusText1.0.0"],
             "dnsSDConfigs": [{"names": ["a"], "type": "A", "port": 1, "refreshInterval": "1m"}],
             "kubernetesSDConfigs": [{"role": "Pod", "namespaces": {"names": ["a"]}, "selectors": [{"role": "Pod", "label": "a"}]}],
             "relabelings": [{"targetLabel": "namespace", "replacement": "other"}],
