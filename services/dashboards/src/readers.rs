@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use crate::lexer::pieces;
+
 /// Stands for any variable. It is valid as a metric name, a label name, and in a regular expression.
 pub const VARIABLE: &str = "__variable__";
 
@@ -47,7 +49,8 @@ pub fn queries_of(dashboard: &Value) -> Vec<DashboardQuery> {
 }
 
 fn classify(text: &str) -> DashboardQuery {
-    let text = without_variables(text.trim());
+    let without_comments: String = pieces(text).filter(|piece| !piece.starts_with('#')).collect();
+    let text = without_variables(without_comments.trim());
     let argument = |function: &str| text.strip_prefix(function)?.trim_start().strip_circumfix('(', ')');
     if let Some(pattern) = argument("metrics") {
         return DashboardQuery::MetricNames(pattern.trim().to_owned());
@@ -83,4 +86,15 @@ fn without_variables(mut rest: &str) -> String {
         rest = after;
     }
     plain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comment_hides_no_metric() {
+        let dashboard = serde_json::json!({"expr": "# costs ${5\norders{a='#'}"});
+        assert_eq!(queries_of(&dashboard), [DashboardQuery::Expression("orders{a='#'}".to_owned())]);
+    }
 }
