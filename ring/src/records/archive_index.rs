@@ -17,6 +17,7 @@
 //! No rule needs a clock, or an object store with consistent listings.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use saturn_model::{Selection, ShardId};
 use serde::{Deserialize, Serialize};
@@ -50,6 +51,10 @@ pub struct ArchivedObject {
     /// count them.
     #[serde(default)]
     pub downsampled_series: Option<u64>,
+    /// From its first sample to just after its last one (Unix milliseconds). Unknown if it has some samples only as
+    /// downsampled data, or if a release up to 0.4.0 wrote it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sample_times: Option<Range<i64>>,
 }
 
 impl ArchivedObject {

@@ -100,7 +100,8 @@ fn build(
         Some(late) => snapshot.archive_late((span.start, span.end), replaced, &*late.fetch, put)?,
         None => Some(snapshot.archive((span.start, span.end), replaced, put)?),
     };
-    let Some(ArchivedStats { series, samples, downsampled_series, deleted, checksum }) = stats else {
+    let Some(ArchivedStats { series, samples, downsampled_series, deleted, checksum, sample_times }) = stats
+    else {
         return Ok(UploadOutcome::Conflict);
     };
 
@@ -124,6 +125,7 @@ fn build(
         series,
         samples,
         downsampled_series: Some(downsampled_series),
+        sample_times: sample_times.filter(|_| downsampled_series == 0),
         deleted_through: *deleted_through,
         ..ArchivedObject::default()
     }))

@@ -40,6 +40,13 @@ pub struct Import {
     pub wants_raw: bool,
 }
 
+impl Import {
+    /// The times at which the object can have samples.
+    pub fn sample_times(&self) -> Range<i64> {
+        self.object.sample_times.clone().unwrap_or_else(|| self.span.range())
+    }
+}
+
 /// The storage of one shard into which objects are imported.
 #[derive(Clone, Debug)]
 pub struct ImportTarget {

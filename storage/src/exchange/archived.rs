@@ -15,7 +15,9 @@ pub(crate) mod reader;
 mod union;
 mod writer;
 
-use saturn_model::{Fingerprint, Labels, Selection, TenantId, TimestampMs};
+use std::ops::Range;
+
+use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, TenantId, TimestampMs};
 
 use crate::engine::archive::{ArchivedRow, ObjectRows};
 use crate::error::StorageError;
@@ -36,6 +38,22 @@ pub struct ArchivedStats {
     pub deleted: u64,
     /// The sum of the hashes of the raw samples, like the checksum of a window.
     pub checksum: u64,
+    /// From the first raw sample to just after the last one, in Unix milliseconds.
+    pub sample_times: Option<Range<i64>>,
+}
+
+impl ArchivedStats {
+    fn add_raw(&mut self, columns: &SeriesColumns, hash: u64) {
+        self.checksum = self.checksum.wrapping_add(hash);
+        self.series += 1;
+        self.samples += columns.len() as u64;
+
+        let runs = [&columns.timestamps, &columns.histograms.timestamps];
+        for time in runs.into_iter().flat_map(|times| times.first().into_iter().chain(times.last())) {
+            let times = self.sample_times.get_or_insert(*time..*time);
+            *times = times.start.min(*time)..times.end.max(time + 1);
+        }
+    }
 }
 
 /// Returns the first window and the span of a time range, which must be a whole window or day.

@@ -96,6 +96,8 @@ impl Archiver {
 
         let mut step = RestoreStep { done: [range].into(), ..RestoreStep::default() };
         let mut left: Vec<Range<i64>> = wanted.iter().rev().map(|import| import.span.range()).collect();
+        let archived: TimeRanges = wanted.iter().map(Import::sample_times).collect();
+        let mut awaited = TimeRanges::new();
         let (mut failures, mut has_progress) = (0, false);
         let target = self.target(&serving, shard, deleted_through);
         let mut results = pin!(target.import_all(wanted));
@@ -109,7 +111,12 @@ impl Archiver {
                 }
                 Err(error) => {
                     failures += u32::from(!ArchiveError::is_unreadable_object(&error));
-                    record_failure(&mut step, &import, &error);
+                    if ArchiveError::is_lost_object(&error) {
+                        record_loss(&mut step, &import, &error);
+                    } else {
+                        step.obstacle = Some(format!("{error:#}"));
+                        awaited.insert(import.span.range());
+                    }
                 }
             }
 
@@ -125,7 +132,8 @@ impl Archiver {
         if failures < FAILURES_MAX && !left.is_empty() {
             step.obstacle = None;
         }
-        left.into_iter().for_each(|times| step.done.remove(times));
+        let awaited = awaited.iter().filter_map(|spans| trim_to_samples(spans, &archived));
+        left.into_iter().chain(awaited).for_each(|times| step.done.remove(times));
         Ok(step)
     }
 
@@ -190,14 +198,30 @@ fn apply_deletions<'a>(imports: &mut [Import], deletions: impl Iterator<Item = &
     }
 }
 
-fn record_failure(step: &mut RestoreStep, import: &Import, error: &anyhow::Error) {
+fn record_loss(step: &mut RestoreStep, import: &Import, error: &anyhow::Error) {
     let span = import.span.range();
-    if ArchiveError::is_lost_object(error) {
-        let lost =
-            step.done.overlapping(&span).map(|done| done.start.max(span.start)..done.end.min(span.end));
-        step.lost.extend(lost.map(|times| (times, format!("{error:#} (err-saturn-archive-object-lost)"))));
-    } else {
-        step.obstacle = Some(format!("{error:#}"));
-    }
+    let lost = step.done.overlapping(&span).map(|done| done.start.max(span.start)..done.end.min(span.end));
+    step.lost.extend(lost.map(|times| (times, format!("{error:#} (err-saturn-archive-object-lost)"))));
     step.done.remove(span);
+}
+
+/// Cuts off the ends of `spans` in which nothing is archived, so that queries which only touch them succeed. Inner
+/// gaps stay, because the shard's record would otherwise list each day by itself.
+fn trim_to_samples(spans: &Range<i64>, archived: &TimeRanges) -> Option<Range<i64>> {
+    let first = archived.overlapping(spans).next()?;
+    let last = archived.overlapping(spans).last()?;
+    Some(first.start.max(spans.start)..last.end.min(spans.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn awaited_objects_are_missing_from_their_first_sample_to_their_last() {
+        let archived = TimeRanges::from([7..95, 103..190, 200..320]);
+        assert_eq!(trim_to_samples(&(0..200), &archived), Some(7..190));
+        assert_eq!(trim_to_samples(&(210..220), &archived), Some(210..220));
+        assert_eq!(trim_to_samples(&(95..103), &archived), None);
+    }
 }

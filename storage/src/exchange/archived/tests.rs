@@ -125,6 +125,7 @@ fn archived_day_is_restored_unchanged() {
     assert!(is_compacted(&engine));
     let (rows, archived) = archive(&engine, day);
     assert_eq!((&archived, archived.series, archived.samples), (&from_memory, 7, 7 * 1440));
+    assert_eq!(archived.sample_times, Some(0..1439 * 60_000 + 1));
     for kind in [ArchivedRow::Names, ArchivedRow::Page, ArchivedRow::Downsampled] {
         assert!(of_kind(&rows, kind) == of_kind(&early, kind), "equal samples are equal rows");
     }

@@ -104,9 +104,7 @@ impl<'a> ShardSnapshot<'a> {
                 continue;
             }
             let hash = series_hash(key.fingerprint(), &columns);
-            archived.checksum = archived.checksum.wrapping_add(hash);
-            archived.series += 1;
-            archived.samples += columns.len() as u64;
+            archived.add_raw(&columns, hash);
             put_string(&mut labels, if tenant.as_ref() == Some(&own) { "" } else { own.as_str() });
             put_string(&mut labels, columns.labels.as_encoded());
             labels.extend_from_slice(&hash.to_le_bytes());
