@@ -1,5 +1,6 @@
 //! The step that authenticates a request, resolves its tenants, and records it in the audit log.
 
+pub(crate) mod audit_note;
 mod denied_writes;
 
 use std::sync::Arc;
@@ -14,13 +15,14 @@ use saturn_model::{TenantSelector, shorten_message};
 use saturn_proto::audit::AuditEntry;
 use saturn_ring::{AccessScope, Grant};
 
+use self::audit_note::{AuditNote, Description, OBJECT_PARAMETERS};
 use self::denied_writes::DeniedWrite;
 use crate::auth::authenticator::{Authenticator, Identity};
 use crate::auth::caller::{Authentication, Caller};
 use crate::auth::permission::Permission;
 use crate::auth::tenant::{ResolvedTenants, Tenant};
 use crate::auth::{sign_in, tenant};
-use crate::client::client_address;
+use crate::endpoint::Endpoint;
 use crate::error::{ApiError, CHALLENGE};
 use crate::form::FormUsed;
 use crate::limits::Limiter;
@@ -35,6 +37,8 @@ pub(crate) struct Guard {
     pub(crate) permission: Permission,
     pub(crate) admits_suspended: bool,
     pub(crate) denial_format: DenialFormat,
+    /// Their summaries describe the actions in the audit log.
+    pub(crate) endpoints: Vec<Endpoint>,
 }
 
 impl Guard {
@@ -96,22 +100,29 @@ impl Guard {
         let uri = parts.uri.clone();
         let form_used = FormUsed::default();
         parts.extensions.insert(form_used.clone());
+        let note = AuditNote::of_request(&mut parts, &self.endpoints).await;
+        parts.extensions.insert(note.clone());
         let tenants = parts.extensions.get().filter(|_| matches!(self.permission, Permission::Tenant(_)));
-        let mut entry = AuditEntry {
-            who: parts.extensions.get().map(|caller: &Caller| caller.name.clone()).unwrap_or_default(),
-            from: client_address(&parts),
-            what: format!("{} {}", parts.method, parts.uri.path()),
-            tenant: tenants.map(ResolvedTenants::names).unwrap_or_default(),
-            ..AuditEntry::default()
-        };
+        let own_tenants = tenants.map(ResolvedTenants::names);
+        let entry = Caller::of(&parts).audit_entry(&parts);
         let response = next(Request::from_parts(parts, Body::from(form.clone()))).await;
+
         // Documents have a version history that names their authors.
         let in_body = form_urlencoded::parse(if form_used.get() { &form } else { b"" });
         let parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).chain(in_body);
-        entry.with = shorten_message(
-            parameters.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" "),
-        );
-        entry.status = response.status().as_u16();
+        let parameters = Vec::from_iter(parameters);
+        let named = parameters.iter().find(|(name, _)| OBJECT_PARAMETERS.contains(&&**name));
+        let Description { action, object, tenants } = note.description();
+        let entry = AuditEntry {
+            action,
+            object: named.filter(|_| object.is_empty()).map_or(object, |(_, value)| value.to_string()),
+            tenant: own_tenants.unwrap_or(tenants),
+            with: shorten_message(
+                Vec::from_iter(parameters.iter().map(|(name, value)| format!("{name}={value}"))).join(" "),
+            ),
+            status: response.status().as_u16(),
+            ..entry
+        };
         self.authenticator.audit.record(entry).await;
         response
     }

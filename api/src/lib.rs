@@ -58,6 +58,7 @@ pub use endpoint::{Endpoint, HTML, JSON, PROTOBUF, TEXT, YAML};
 pub use error::{ApiError, jittered_retry_after};
 pub use fair_queue::{FairQueue, Permit, QueueFull, QueueLimits, Requester};
 pub use filters::Filtering;
+pub use guard::audit_note::AuditNote;
 pub use json::parse_json;
 pub use label_filters::{LabelFilters, TENANT_LABEL};
 pub use label_policy::check_selectors;

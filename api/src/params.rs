@@ -111,6 +111,11 @@ impl Params {
         parse_flag(name, self.get(name).unwrap_or_default())
     }
 
+    /// Whether the request keeps its metrics from being recommended for removal.
+    pub fn counts_as_read(&self) -> Result<bool, ApiError> {
+        self.flag("inspect").map(|is_inspection| !is_inspection)
+    }
+
     /// Whether the request asks for the available data if some is missing. `partial_response` is the parameter of
     /// Thanos, and `deny_partial_response` that of VictoriaMetrics.
     pub fn accepts_partial(&self) -> bool {

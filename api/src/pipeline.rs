@@ -191,6 +191,7 @@ impl Pipeline {
             permission: group.permission,
             admits_suspended: group.admits_suspended,
             denial_format: group.denial_format,
+            endpoints: group.routes.endpoints.clone(),
         };
         let is_audited = group.permission.is_administration();
         let metering = group.body_bytes_max.map(|body_bytes_max| Metering {

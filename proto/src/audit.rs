@@ -23,11 +23,20 @@ pub struct AuditEntry {
     pub node: String,
     /// The caller: a user, an API key, or the operator.
     pub who: String,
+    /// The name of the caller's API key.
+    #[serde(default, rename = "keyName", skip_serializing_if = "String::is_empty")]
+    pub key_name: String,
     /// The address that the request came from.
     pub from: String,
     /// The method and path of the request, or the name of an event.
     pub what: String,
-    /// The tenant whose data it concerns, if any.
+    /// The action in words. Empty for events and denied requests, and in entries of releases up to 0.4.0.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub action: String,
+    /// The name of the key, node, rule group or other object that it concerns, if any.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub object: String,
+    /// The tenants whose data, settings or keys it concerns, separated by `|`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
     /// The request's parameters.

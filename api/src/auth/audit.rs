@@ -16,7 +16,7 @@ use saturn_cluster::Encryption;
 use saturn_proto::audit::{AuditChain, AuditEntry, FILES_MAX};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::audit_search::{AuditMatches, AuditSearch};
+use super::audit_search::{AuditMatches, AuditSearch, tenants_of};
 
 /// Maximum number of entries that wait to be written.
 const QUEUE_MAX: usize = 1024;
@@ -105,15 +105,16 @@ impl AuditLog {
     }
 
     fn complete(&self, entry: AuditEntry) -> AuditEntry {
-        let [who, what, with, tenant] =
-            [&entry.who, &entry.what, &entry.with, &entry.tenant].map(|text| redact(text, TEXT_CHARS_MAX));
+        let clean = |text: &str| redact(text, TEXT_CHARS_MAX);
         AuditEntry {
             time: jiff::Timestamp::now().to_string(),
             node: self.node.clone(),
-            who,
-            what,
-            with,
-            tenant,
+            who: clean(&entry.who),
+            what: clean(&entry.what),
+            action: clean(&entry.action),
+            object: clean(&entry.object),
+            tenant: clean(&tenants_of(&entry)),
+            with: clean(&entry.with),
             ..entry
         }
     }

@@ -22,12 +22,15 @@ pub struct AuditSearch {
     pub start_ms: Option<i64>,
     /// The latest time.
     pub end_ms: Option<i64>,
-    /// A part of the caller's name.
+    /// A part of the name of the caller, or of its key.
     pub actor: String,
     /// The name of a tenant whose data or settings the entry concerns.
     pub tenant: String,
-    /// A part of the method and path, or of the name of the event.
+    /// A part of the action in words, of the method and path, or of the name of the event.
     pub action: String,
+    /// A part of the name of the object.
+    #[serde(default)]
+    pub object: String,
     /// A part of any field.
     pub text: String,
     /// Maximum number of entries.
@@ -106,29 +109,37 @@ impl AuditSearch {
     fn matches(&self, time_ms: i64, entry: &AuditEntry) -> bool {
         let has =
             |field: &str, part: &str| part.is_empty() || field.to_lowercase().contains(&part.to_lowercase());
-        let fields = [&entry.node, &entry.who, &entry.from, &entry.what, &entry.tenant, &entry.with];
+        let AuditEntry { node, who, key_name, from, what, action, object, tenant, with, .. } = entry;
+        let fields = [node, who, key_name, from, what, action, object, tenant, with];
 
         self.start_ms.is_none_or(|start_ms| time_ms >= start_ms)
             && self.end_ms.is_none_or(|end_ms| time_ms <= end_ms)
-            && has(&entry.who, &self.actor)
-            && has(&entry.what, &self.action)
-            && (self.tenant.is_empty() || tenants_of(entry).any(|tenant| tenant == self.tenant))
+            && (has(who, &self.actor) || has(key_name, &self.actor))
+            && (has(what, &self.action) || has(action, &self.action))
+            && has(object, &self.object)
+            && (self.tenant.is_empty() || tenant.split('|').any(|tenant| tenant == self.tenant))
             && (fields.iter().any(|field| has(field, &self.text)) || entry.status.to_string() == self.text)
     }
 }
 
 fn parse(line: &[u8]) -> Option<(Timestamp, AuditEntry)> {
-    let entry: AuditEntry = serde_json::from_slice(line).ok()?;
+    let mut entry: AuditEntry = serde_json::from_slice(line).ok()?;
+    // Releases up to 0.4.0 stored only the tenant of the request itself.
+    entry.tenant = tenants_of(&entry);
     Some((entry.time.parse().ok()?, entry))
 }
 
-/// The tenants of an entry. Requests that change the cluster name theirs in the path or in a parameter.
-fn tenants_of(entry: &AuditEntry) -> impl Iterator<Item = &str> {
-    let in_path = ["/admin/tenants/", "/admin/ingest/", "/admin/recommendations/"]
+/// The tenants of an entry, separated by `|`. Requests that change the cluster name theirs in the path or in a parameter.
+pub(super) fn tenants_of(entry: &AuditEntry) -> String {
+    if !entry.tenant.is_empty() {
+        return entry.tenant.clone();
+    }
+
+    let in_path = ["/admin/tenants/", "/admin/ingest/", "/admin/recommendations/", "/admin/replication/"]
         .into_iter()
         .filter_map(|prefix| entry.what.split_once(prefix)?.1.split('/').next());
     let in_parameters = entry.with.split(' ').filter_map(|pair| pair.strip_prefix("tenant="));
-    entry.tenant.split('|').chain(in_path).chain(in_parameters)
+    Vec::from_iter(in_path.chain(in_parameters)).join("|")
 }
 
 /// Reads the lines of a file from the last to the first.

@@ -304,20 +304,13 @@ impl Authenticator {
     /// Records a denied request of an authenticated caller in the audit log. The entries are rate-limited, so
     /// that they cannot fill the disk.
     pub(crate) fn record_denial(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
-        let ((status, with), who, from) =
-            (error.clone().into_plain(), caller.name.clone(), client_address(parts));
-        let what = format!("{} {}", parts.method, parts.uri.path());
+        let (status, with) = error.clone().into_plain();
+        let entry = AuditEntry { with, status: status.as_u16(), ..caller.audit_entry(parts) };
+        let AuditEntry { who, from, what, with, .. } = &entry;
         if caller.authentication != Authentication::None
-            && self.denials.count([&who, &from], format!("{what} {with}").as_bytes())
+            && self.denials.count([who, from], format!("{what} {with}").as_bytes())
         {
-            self.audit.record_in_background(AuditEntry {
-                who,
-                from,
-                what,
-                with,
-                status: status.as_u16(),
-                ..AuditEntry::default()
-            });
+            self.audit.record_in_background(entry);
         }
     }
 

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use saturn_model::{TenantId, TenantSelector};
+use saturn_proto::audit::AuditEntry;
 use saturn_ring::{AccessScope, ApiKey, CRITICAL, Grant, TENANTS_MAX, TenantLabel};
 
 use crate::auth::permission::Permission;
+use crate::client::client_address;
 use crate::error::ApiError;
 
 const DEFAULT_TENANTS_MAX: usize = 1000;
@@ -17,6 +19,8 @@ const DEFAULT_TENANTS_MAX: usize = 1000;
 pub struct Caller {
     /// The name in the audit log.
     pub name: String,
+    /// The name of its API key, or an empty string.
+    key_name: String,
     grants: Vec<Grant>,
     pub(crate) authentication: Authentication,
     /// The id of the API key, and its settings.
@@ -39,6 +43,7 @@ impl Caller {
     pub(crate) fn anonymous(grant: Grant) -> Self {
         Self {
             name: "anonymous".into(),
+            key_name: String::new(),
             grants: vec![grant],
             authentication: Authentication::None,
             key: None,
@@ -47,19 +52,20 @@ impl Caller {
 
     /// A caller with a credential. `name` appears in the audit log.
     pub(crate) fn authenticated(name: String, grants: Vec<Grant>) -> Self {
-        Self { name, grants, authentication: Authentication::Credential, key: None }
+        Self { name, key_name: String::new(), grants, authentication: Authentication::Credential, key: None }
     }
 
     /// A caller with an API key.
     pub(crate) fn with_api_key(id: String, key: ApiKey) -> Self {
         let caller = Self::authenticated(format!("key {id}"), vec![key.grant]);
-        Self { key: Some((id, key.settings)), ..caller }
+        Self { key: Some((id, key.settings)), key_name: key.name, ..caller }
     }
 
     /// A caller with the cluster secret.
     pub(crate) fn operator() -> Self {
         Self {
             name: "operator".into(),
+            key_name: String::new(),
             grants: vec![Grant::everything()],
             authentication: Authentication::Secret,
             key: None,
@@ -69,6 +75,17 @@ impl Caller {
     /// The caller of a request that has passed the pipeline's guard.
     pub fn of(request: &Parts) -> &Self {
         request.extensions.get().expect("all routes are behind a guard")
+    }
+
+    /// Begins the audit entry of one of the caller's requests.
+    pub(crate) fn audit_entry(&self, request: &Parts) -> AuditEntry {
+        AuditEntry {
+            who: self.name.clone(),
+            key_name: self.key_name.clone(),
+            from: client_address(request),
+            what: format!("{} {}", request.method, request.uri.path()),
+            ..AuditEntry::default()
+        }
     }
 
     /// The id and the settings of the caller's API key.

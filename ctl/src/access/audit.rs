@@ -23,7 +23,7 @@ pub(crate) enum AuditCommand {
     #[command(after_help = "\
 Examples:
   saturnctl audit search --tenant payments retention
-  saturnctl audit search --actor alice --action /keys --last 90d")]
+  saturnctl audit search --actor alice --action revoke --object grafana --last 90d")]
     Search(search::SearchArgs),
     /// Verify that no line of a node's audit log was changed, removed or inserted. The node may be running.
     #[command(

@@ -16,7 +16,8 @@ const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 const TERM_BYTES_MAX: usize = 500;
 
-/// `GET /api/v1/admin/audit`: the latest entries from `start` to `end` that match `actor`, `tenant`, `action` and `text`.
+/// `GET /api/v1/admin/audit`: the latest entries from `start` to `end` that match `actor`, `tenant`, `action`,
+/// `object` and `text`.
 pub(super) async fn search(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let (cluster, search) = (admin.state.cluster()?, conditions(&params)?);
     let Collected { responses, mut missing_nodes, mut warnings } =
@@ -64,6 +65,7 @@ fn conditions(params: &Params) -> Result<AuditSearch, ApiError> {
         actor: term("actor")?,
         tenant: term("tenant")?,
         action: term("action")?,
+        object: term("object")?,
         text: term("text")?,
         limit: members::limit(params, LIMIT_DEFAULT, LIMIT_MAX)?,
     })

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use saturn_api::{ApiError, Params, Warnings, check_selectors, success_of};
+use saturn_api::{ApiError, AuditNote, Params, Warnings, check_selectors, success_of};
 use saturn_cluster::{Cluster, IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
@@ -56,10 +56,15 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
 /// `POST /api/v1/admin/keys`: creates a key called `name` with each `scope`, for each `tenant` or for
 /// `all_tenants=true`. It expires after `expires`, if given, and reads only series that match a `selector`,
 /// if there are any. `tenant_label` and `tenant_prefix` choose the tenant of each series that it writes.
-pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
+pub(crate) async fn create(
+    State(admin): State<AdminState>,
+    audit: AuditNote,
+    params: Params,
+) -> Result<Response, ApiError> {
     let (name, grant) = name_and_grant(&params)?;
     let lifetime = duration_parameter(&params, "expires")?;
-    let new = admin.state.cluster()?.create_key(name, grant, lifetime).await?;
+    let new = admin.state.cluster()?.create_key(name.clone(), grant, lifetime).await?;
+    audit.set_object(format!("{name} ({})", new.id));
     Ok(success_of(&new_key_report(new), &Warnings::default()))
 }
 
@@ -106,9 +111,14 @@ async fn put(cluster: &Cluster, id: &str, params: &Params) -> Result<bool, ApiEr
 pub(crate) async fn change(
     State(admin): State<AdminState>,
     Path((id, action)): Path<(String, String)>,
+    audit: AuditNote,
     params: Params,
 ) -> Result<Response, ApiError> {
     let cluster = admin.state.cluster()?;
+    if let Some(key) = cluster.keys()?.get(&id) {
+        audit.set_object(format!("{} ({id})", key.name));
+        audit.set_tenants(key.grant.tenants.iter().flatten());
+    }
     if action != "put" {
         params.reject_dry_run()?;
     }

@@ -7,8 +7,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use saturn_api::parameters::{PARTIAL_RESPONSE, PRECONDITIONS, Parameter, count, flag, text, time};
 use saturn_api::{
-    ApiError, Caller, Empty, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, TextBody,
-    UrlParams, Warnings, YAML, form_routes, parse_json, success_of,
+    ApiError, AuditNote, Caller, Empty, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant,
+    TextBody, UrlParams, Warnings, YAML, form_routes, parse_json, success_of,
 };
 use saturn_cluster::Reply;
 use saturn_cluster::documents::Document;
@@ -221,6 +221,7 @@ async fn set(
     State(dashboards): State<Arc<Dashboards>>,
     tenant: Tenant,
     caller: Caller,
+    audit: AuditNote,
     UrlParams(params): UrlParams,
     TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
@@ -233,6 +234,7 @@ async fn set(
 
     let (uid, title, tags) = summary(&json);
     let uid = uid.unwrap_or_else(|| Uuid::new_v4().simple().to_string());
+    audit.set_object(format!("{title} ({uid})"));
     let folder = json["folder"].as_str().unwrap_or_default().to_owned();
     json["uid"] = Value::String(uid.clone());
     // The text can be longer than the request, because numbers such as 1e15 are written out.

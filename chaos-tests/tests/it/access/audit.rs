@@ -7,6 +7,8 @@ use std::process::{Command, Output};
 use anyhow::{Context as _, Result, ensure};
 use reqwest::Client;
 use saturn_chaos_tests::Cluster;
+use saturn_proto::audit::AuditEntry;
+use saturn_proto::report::AuditSearchReport;
 
 use super::keys::{authenticated_cluster, create, id};
 
@@ -102,5 +104,40 @@ async fn audit_log_records_tenants_and_denied_requests_but_no_secret() -> Result
     let log = fs::read_to_string(file)?;
     ensure!(log.contains("sign-in refused") && !log.contains(&key), "{log}");
     ensure!(log.matches("not valid for tenant b").count() == 1 && log.contains(r#""tenant":"c""#), "{log}");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn entries_name_actor_action_object_and_tenant_in_words() -> Result<()> {
+    let cluster = authenticated_cluster(1).await?;
+    let admin = create(&cluster, &["--scope", "admin", "--scope", "rules", "--all-tenants"])?;
+    let reader =
+        cluster.saturnctl(0, &["key", "create", "wall display", "--scope", "read", "--tenant", "shop"])?;
+    let reader = reader.split_whitespace().find(|word| word.starts_with("saturn_")).context("no key")?;
+    for (path, body) in [
+        (format!("api/v1/admin/keys/{}/revoke", id(reader)?), ""),
+        ("api/v1/admin/tenants/shop?set=series_max=10".to_owned(), ""),
+        ("t/shop/config/v1/rules/web".to_owned(), "{name: latency, rules: [{record: a, expr: b}]}"),
+    ] {
+        let request = Client::new().post(format!("{}/{path}", cluster.url(0)));
+        request.bearer_auth(&admin).body(body).send().await?.error_for_status()?;
+    }
+
+    let search = |args: &[&str]| -> Result<Vec<String>> {
+        let found = cluster.saturnctl(0, &[&["audit", "search", "--output", "json"], args].concat())?;
+        let found: AuditSearchReport = serde_json::from_str(&found)?;
+        let in_words =
+            |entry: AuditEntry| [entry.key_name, entry.action, entry.object, entry.tenant].join("; ");
+        Ok(found.entries.into_iter().map(in_words).collect())
+    };
+    let revocation = format!("a test; Changes an API key: revoke; wall display ({}); shop", id(reader)?);
+    let all = search(&["--actor", "a test", "--tenant", "shop"])?;
+    let expected = [
+        "a test; Stores a rule group; web/latency; shop",
+        "a test; Changes the settings of a tenant; shop; shop",
+        &revocation,
+    ];
+    ensure!(all == expected, "{all:?}");
+    ensure!(search(&["--action", "API key", "--object", "wall display", "revoke"])? == [revocation]);
     cluster.finish().await
 }

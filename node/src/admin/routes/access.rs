@@ -68,9 +68,10 @@ pub(super) fn records() -> AdminRoutes {
         .parameters(&[
             time("start", "The start of the time range."),
             time("end", "Its end."),
-            text("actor", "A part of the caller's name."),
+            text("actor", "A part of the name of the caller, or of its key."),
             text("tenant", "The tenant."),
-            text("action", "A part of the method and path, or of the event."),
+            text("action", "A part of the action, of the method and path, or of the event."),
+            text("object", "A part of the name of the key, node, rule group or other object."),
             text("text", "A part of any field."),
             count("limit", "The maximum number of entries. Default: 100. Maximum: 1,000."),
         ])
