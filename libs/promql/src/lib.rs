@@ -50,4 +50,4 @@ pub use histogram::{HistogramBucket, histogram_buckets, histogram_difference, hi
 pub use limits::ParseLimits;
 pub use span::{LineColumn, Span};
 pub use syntax::ast;
-pub use syntax::{parse, parse_label_filter, parse_selector, parse_with_limits};
+pub use syntax::{calls_macro, parse, parse_label_filter, parse_selector, parse_with_limits};

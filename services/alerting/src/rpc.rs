@@ -172,6 +172,8 @@ pub(crate) enum TenantRequest {
     Group(String),
     /// Acknowledges alerts, and returns their number.
     Acknowledge(AcknowledgeRequest),
+    /// Ends the acknowledgements of alerts, and returns their number.
+    Unacknowledge { alerts: AlertSelection, by: String },
     /// Returns the [`NotificationStatus`].
     NotificationStatus,
     /// Returns the [`RoutePreview`] of an alert with these labels.
@@ -197,8 +199,10 @@ pub(crate) struct AcknowledgeRequest {
 pub(crate) enum AlertSelection {
     /// The alerts that match a PromQL selector, such as `{alertname="Down"}`.
     Selected(String),
-    /// The alerts of the group with this id.
+    /// The alerts that are in the group with this id, or were under an earlier configuration.
     Group(String),
+    /// The alert with this fingerprint.
+    Alert(AlertId),
 }
 
 /// An HTTP response of the Alertmanager API, which the calling node passes to the client unchanged.

@@ -78,7 +78,7 @@ pub(crate) struct Event {
     /// A value, a receiver, a comment or a reason.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) detail: String,
-    /// The alerts of a notification. Empty if there were too many, or if an earlier release has stored it.
+    /// The alerts of a notification or an acknowledgement. Empty if there were too many, or if an earlier release has stored it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) alerts: Vec<AlertId>,
     /// The matchers of a silence, unless all are equalities. `labels` has them without their operators.
@@ -108,6 +108,8 @@ pub(crate) enum EventKind {
     SilenceEnded,
     /// A user acknowledged the alert.
     Acknowledged,
+    /// A user ended the acknowledgement. Stored from metadata version 13 on.
+    Unacknowledged,
     /// An annotation that explains graphs, such as a deployment.
     #[serde(rename = "marked")]
     Annotation,

@@ -4,6 +4,7 @@
 //! Every change is committed before it takes effect: a rule before it is assigned to its evaluator, a
 //! notification before it is sent, and a request before the client gets the response.
 
+mod acknowledgements;
 mod alertmanager;
 pub(crate) mod context;
 mod migrations;
@@ -33,7 +34,7 @@ use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde::Serialize;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
-use super::rpc::TenantRequest;
+use super::rpc::{AlertSelection, TenantRequest};
 use super::stored::{Event, EventKind, StoredGroup, event_entry};
 use crate::stored::CONFIGURATION_PATH;
 use crate::tenant_store::context::NotificationContext;
@@ -247,12 +248,18 @@ impl TenantStore {
             }
             TenantRequest::EndSilence { id, by } => self.end_silence(state, id, by).await,
             TenantRequest::Group(id) => {
-                let firing =
-                    state.notifier.state().alerts_of(id).into_iter().filter(|alert| !alert.is_resolved(now));
-                reply(firing.map(|alert| (&alert.labels, &alert.annotations)).collect::<Vec<_>>())
+                let firing = acknowledgements::firing_alerts(
+                    state.notifier.state(),
+                    &AlertSelection::Group(id.clone()),
+                    now,
+                )?;
+                reply(Vec::from_iter(firing.iter().map(|alert| (&alert.labels, &alert.annotations))))
             }
             TenantRequest::Acknowledge(acknowledgement) => {
-                reply(self.acknowledge(state, acknowledgement.clone(), now).await?)
+                reply(self.acknowledge(state, acknowledgement, now).await?)
+            }
+            TenantRequest::Unacknowledge { alerts, by } => {
+                reply(self.unacknowledge(state, alerts, by, now).await?)
             }
             TenantRequest::NotificationStatus => reply(state.failures.status(&state.notifier, now)),
             TenantRequest::Route(labels) => {

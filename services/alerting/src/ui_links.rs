@@ -1,5 +1,6 @@
 //! Links from alerts and notifications to the web UI. Each names its tenant.
 
+use saturn_api::ApiError;
 use saturn_model::TenantId;
 use saturn_ruler::alertmanager::state::{AlertId, Delivery};
 use saturn_ruler::rules::escape_parameter;
@@ -8,6 +9,11 @@ use saturn_ruler::template::fingerprint;
 /// The fingerprint of an alert, as the Alertmanager API writes it.
 pub(crate) fn format_fingerprint(id: AlertId) -> String {
     format!("{id:016x}")
+}
+
+pub(crate) fn parse_fingerprint(text: &str) -> Result<AlertId, ApiError> {
+    AlertId::from_str_radix(text, 16)
+        .map_err(|_| ApiError::parameter("fingerprint", "expected 16 hexadecimal digits"))
 }
 
 /// Adds the tenant to the link to a graph.

@@ -93,6 +93,9 @@ pub(crate) struct AckArgs {
     /// Maximum duration of the acknowledgement.
     #[arg(long = "for", value_name = "DURATION", value_parser = time::duration, default_value = "1d")]
     duration: Duration,
+    /// End the acknowledgement, so that repeat notifications resume.
+    #[arg(long, conflicts_with_all = ["comment", "duration"])]
+    undo: bool,
     #[command(flatten)]
     tenant: TenantArg,
 }
@@ -194,20 +197,23 @@ pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) 
         LiveCommand::Show(args) => show::run(api, args, output).await,
         LiveCommand::History(args) => history(api, args, output).await,
         LiveCommand::Why(args) => why(api, args, output).await,
-        LiveCommand::Ack(args) => {
-            let form = [
-                ("match", args.selector.clone()),
-                ("comment", args.comment.clone()),
-                ("for", format!("{}s", args.duration.as_secs())),
-            ];
-            let response = api.query("/api/v1/alerts/acknowledge", args.tenant.name(), &form).await?;
-            output.print(&response.data, |data| {
-                format!("acknowledged {}\n", pluralize(data["alerts"].as_u64().unwrap_or(0), "alert"))
-            })?;
-            Ok(Exit::Success)
-        }
+        LiveCommand::Ack(args) => acknowledge(api, args, output).await,
         LiveCommand::Silence(command) => silence(api, command, output).await,
     }
+}
+
+async fn acknowledge(api: &ApiClient, args: &AckArgs, output: Output) -> anyhow::Result<Exit> {
+    let mut form = vec![("match", args.selector.clone())];
+    if !args.undo {
+        form.extend([("comment", args.comment.clone()), ("for", format!("{}s", args.duration.as_secs()))]);
+    }
+
+    let verb = if args.undo { "unacknowledge" } else { "acknowledge" };
+    let response = api.query(&format!("/api/v1/alerts/{verb}"), args.tenant.name(), &form).await?;
+    output.print(&response.data, |data| {
+        format!("{verb}d {}\n", pluralize(data["alerts"].as_u64().unwrap_or(0), "alert"))
+    })?;
+    Ok(Exit::Success)
 }
 
 async fn history(api: &ApiClient, args: &HistoryArgs, output: Output) -> anyhow::Result<Exit> {

@@ -10,13 +10,16 @@
 use saturn_model::METRIC_NAME;
 
 use crate::error::ParseErrorKind;
-use crate::functions::FunctionId;
+use crate::functions::{FunctionId, function_named};
 use crate::go_compat::quote;
 use crate::span::Span;
 use crate::syntax::ast::{Call, Expr, ExprKind};
 use crate::syntax::check::check;
+use crate::syntax::lexer::lex;
 use crate::syntax::parser::{ParseResult, Parser};
+use crate::syntax::token::TokenKind;
 
+const MACROS: [FunctionId; 3] = [FunctionId::AnomalyScore, FunctionId::Expected, FunctionId::OutlierScore];
 /// The ratio of the standard deviation to the median absolute deviation in a normal distribution.
 const SIGMA: f64 = 1.4826;
 /// The default number of standard deviations that count as normal.
@@ -37,12 +40,20 @@ enum Mode {
     Recent,
 }
 
+/// Whether a query calls a macro function, so that its printed form is much longer than its text.
+pub fn calls_macro(query: &str) -> bool {
+    lex(query).array_windows().any(|[name, next]| {
+        next.kind == TokenKind::LeftParen
+            && function_named(&query[name.span.start..name.span.end])
+                .is_some_and(|function| MACROS.contains(&function.id))
+    })
+}
+
 impl Parser<'_> {
     /// Expands a call if it is a macro, and otherwise returns it unchanged.
     pub(super) fn expand_macro(&mut self, expr: Expr) -> ParseResult<Expr> {
         let ExprKind::Call(Call { function, args }) = &expr.kind else { return Ok(expr) };
-        if !matches!(function.id, FunctionId::AnomalyScore | FunctionId::Expected | FunctionId::OutlierScore)
-        {
+        if !MACROS.contains(&function.id) {
             return Ok(expr);
         }
         // Check the call now, because the expansion loses the positions of the arguments.

@@ -18,4 +18,5 @@ mod token;
 #[cfg(test)]
 mod tests;
 
+pub use macros::calls_macro;
 pub use parser::{parse, parse_label_filter, parse_selector, parse_with_limits};

@@ -31,7 +31,7 @@ use super::rules::GroupWithState;
 use crate::rpc::TenantRequest;
 use crate::service::Alerting;
 use crate::stored::{Event, EventKind};
-use crate::ui_links::format_fingerprint;
+use crate::ui_links::{format_fingerprint, parse_fingerprint};
 
 const EVENTS_SHOWN_MAX: usize = 200;
 
@@ -89,8 +89,7 @@ pub(super) async fn show(
     Path(path): Path<AlertPath>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let id = AlertId::from_str_radix(&path.fingerprint, 16)
-        .map_err(|_| ApiError::parameter("fingerprint", "expected 16 hexadecimal digits"))?;
+    let id = parse_fingerprint(&path.fingerprint)?;
     let (groups, mut warnings) = alerting.groups_with_state(&tenant.id).await?;
     let server = alerting.evaluation.server();
     let posted = posted_alert(&alerting, &tenant.id, id).await?;
@@ -228,7 +227,7 @@ impl AlertDetails {
             group: group.name.clone(),
             index: origin.index,
             name: rule.name.clone(),
-            query: rule.query.clone(),
+            query: rule.macro_expr().unwrap_or(&rule.query).to_owned(),
             duration: options.for_ms as f64 / 1000.0,
             shadow: group.is_shadow,
             last_error: error.cloned(),

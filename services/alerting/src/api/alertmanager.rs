@@ -8,7 +8,7 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{
-    ApiError, Caller, Params, Precondition, Tenant, TextBody, Warnings, parse_json, success_of,
+    ApiError, AuditNote, Caller, Params, Precondition, Tenant, TextBody, Warnings, parse_json, success_of,
 };
 use saturn_cluster::documents::Document;
 use saturn_model::work;
@@ -77,12 +77,15 @@ pub(crate) async fn post_alerts(
 pub(crate) async fn post_silence(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
+    audit: AuditNote,
     precondition: Precondition,
     TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
     let new_id = Uuid::new_v4().to_string();
     match json(&body) {
         Ok(body) => {
+            let id = body["id"].as_str().filter(|id| !id.is_empty()).unwrap_or(&new_id);
+            audit.set_object(format!("{} ({id})", body["comment"].as_str().unwrap_or_default()));
             let request = TenantRequest::SetSilence { body, new_id, precondition };
             Ok(respond(alerting.client.call_alertmanager(&tenant.id, request).await?))
         }

@@ -28,8 +28,11 @@ const DEFAULT_RANGE_MS: i64 = 3_600_000;
 const EVALUATIONS_MAX: i64 = 2_000;
 
 #[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Explanations {
     slots: Vec<Explanation>,
+    /// When this version of the rule group was stored, in Unix milliseconds. Earlier slots show what it would have done.
+    stored_ms: i64,
 }
 
 /// `GET /api/v1/alerts/why`: explains the alert `rule` in `namespace` and `group`. Among rules with the same name, `index`
@@ -53,7 +56,7 @@ pub(crate) async fn explain_alert(
             "alerting rule {name} not found in group {group_name} of namespace {namespace}"
         ))
     };
-    let (_, mut group) = found.next().ok_or_else(missing)?;
+    let (stored, mut group) = found.next().ok_or_else(missing)?;
     let timing = Timing::of(&tenant.id, namespace, &group, &tenant.limits);
     let whole = group.clone();
     let mut infos = select_rule(&mut group, name, &params)?;
@@ -102,7 +105,8 @@ pub(crate) async fn explain_alert(
         state = next;
         at = schedule.next_after(at);
     }
-    Ok(success_of(&Explanations { slots: explained }, &Warnings { infos, ..Warnings::default() }))
+    let explanations = Explanations { slots: explained, stored_ms: stored.document.at.0 };
+    Ok(success_of(&explanations, &Warnings { infos, ..Warnings::default() }))
 }
 
 /// Removes all other rules from the group. Returns a note if the request leaves open which rule it means.

@@ -1,12 +1,10 @@
-//! HTTP API of the alert history, annotations, acknowledgements, routing previews and the version history of
-//! rules.
+//! HTTP API of the alert history, annotations, routing previews and the version history of rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
-use axum::http::StatusCode;
 use axum::response::Response;
 use saturn_api::{ApiError, Caller, Params, Tenant, Warnings, entity_tag, success_of};
 use saturn_cluster::clock;
@@ -15,10 +13,7 @@ use saturn_model::{Matcher, TimestampMs, work};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::error_response;
-use crate::rpc::{
-    AcknowledgeRequest, AlertSelection, AlertingRequest, EVENTS_MAX, EventQuery, RoutePreview, TenantRequest,
-};
+use crate::rpc::{AlertingRequest, EVENTS_MAX, EventQuery, RoutePreview, TenantRequest};
 use crate::service::Alerting;
 use crate::stored::{Event, EventKind};
 
@@ -26,8 +21,6 @@ use crate::stored::{Event, EventKind};
 const DEFAULT_RANGE_MS: i64 = 86_400_000;
 /// Maximum size of the text and labels of an annotation.
 const ANNOTATION_BYTES_MAX: usize = 4000;
-/// Default duration of an acknowledgement.
-const DEFAULT_ACKNOWLEDGEMENT_MS: i64 = 86_400_000;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -57,11 +50,6 @@ pub(super) struct AddedAnnotation {
 #[derive(Serialize, JsonSchema)]
 pub(super) struct DeletedAnnotations {
     deleted: usize,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct AcknowledgedCount {
-    alerts: usize,
 }
 
 /// `GET /api/v1/alerts/history`: events, newest first.
@@ -227,38 +215,6 @@ async fn events(
     let shown = Vec::from_iter(selected.by_ref().take(limit).map(HistoryEvent::of));
     let data = History { events: shown, is_truncated: is_truncated || selected.next().is_some() };
     Ok(success_of(&data, &Warnings { missing, ..Warnings::default() }))
-}
-
-/// The end of an acknowledgement, from the parameter `for`.
-pub(crate) fn acknowledgement_end(alerting: &Alerting, params: &Params) -> Result<TimestampMs, ApiError> {
-    Ok(TimestampMs(alerting.now().0 + params.duration_ms("for")?.unwrap_or(DEFAULT_ACKNOWLEDGEMENT_MS)))
-}
-
-/// `POST /api/v1/alerts/acknowledge`: `match`, `comment`, and the duration `for`.
-pub(crate) async fn acknowledge(
-    State(alerting): State<Arc<Alerting>>,
-    Tenant(tenant): Tenant,
-    caller: Caller,
-    params: Params,
-) -> Result<Response, ApiError> {
-    let selector = params.get("match").ok_or_else(|| {
-        ApiError::parameter("match", "expected an alert selector, such as {alertname=\"Down\"}")
-    })?;
-    let acknowledgement = AcknowledgeRequest {
-        alerts: AlertSelection::Selected(selector.to_owned()),
-        by: params.get("by").unwrap_or(&caller.name).to_owned(),
-        comment: params.get("comment").unwrap_or_default().to_owned(),
-        until: acknowledgement_end(&alerting, &params)?,
-    };
-    match alerting
-        .client
-        .call_tenant_store::<usize>(&tenant.id, TenantRequest::Acknowledge(acknowledgement))
-        .await?
-    {
-        Ok(count) => Ok(success_of(&AcknowledgedCount { alerts: count }, &Warnings::default())),
-        Err(rejection) if rejection.status == StatusCode::NOT_FOUND => Err(rejection.into()),
-        Err(rejection) => Ok(error_response(rejection)),
-    }
 }
 
 #[derive(Serialize, JsonSchema)]

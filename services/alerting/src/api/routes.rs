@@ -191,13 +191,18 @@ fn rule_groups() -> AlertingRoutes {
 }
 
 fn rule_operations() -> AlertingRoutes {
-    let acknowledge = Endpoint::post("/api/v1/alerts/acknowledge", "Acknowledges alerts.")
-        .parameters(&[
-            text("match", "A selector for their labels.").required(),
-            text("by", "The name of the person. Default: the caller."),
-        ])
+    let alerts = [
+        text("match", "A selector for their labels."),
+        text("fingerprint", "Instead of `match`, selects exactly this alert."),
+    ];
+    let begin = Endpoint::post("/api/v1/alerts/acknowledge", "Acknowledges alerts.")
+        .parameters(&alerts)
+        .parameters(&[text("by", "The name of the person. Default: the caller.")])
         .parameters(&ACKNOWLEDGEMENT)
-        .returns::<history::AcknowledgedCount>();
+        .returns::<acknowledge::AcknowledgedCount>();
+    let end = Endpoint::post("/api/v1/alerts/unacknowledge", "Ends the acknowledgement of alerts.")
+        .parameters(&alerts)
+        .returns::<acknowledge::AcknowledgedCount>();
     let backfill = Endpoint::post(
         "/api/v1/alerting/backfill",
         "Evaluates recording rules over the past, for a few seconds.",
@@ -222,7 +227,8 @@ fn rule_operations() -> AlertingRoutes {
     .returns::<history::ConfigVersions>();
 
     Routes::new()
-        .route(history::acknowledge, acknowledge)
+        .route(acknowledge::begin, begin)
+        .route(acknowledge::end, end)
         .route(backfill::backfill, backfill)
         .route(history::versions, versions)
 }

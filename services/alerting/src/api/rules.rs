@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use saturn_api::{ApiError, Caller, Params, Precondition, Tenant, Tenants, Warnings, success_of};
+use saturn_api::{ApiError, AuditNote, Caller, Params, Precondition, Tenant, Tenants, Warnings, success_of};
 use saturn_cluster::Rejection;
 use saturn_ingest::{CountedRequests, DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
@@ -318,6 +318,7 @@ pub(super) async fn set_group(
     Tenant(tenant): Tenant,
     Path(NamespacePath { namespace }): Path<NamespacePath>,
     caller: Caller,
+    audit: AuditNote,
     mut edit: GroupEdit,
 ) -> Result<Response, ApiError> {
     check_editable(&namespace)?;
@@ -330,14 +331,22 @@ pub(super) async fn set_group(
         return Ok(error_response(rejection));
     }
 
-    let request = TenantRequest::SetRules { namespace, text: text.clone(), by: caller.name, precondition };
+    let request = TenantRequest::SetRules {
+        namespace: namespace.clone(),
+        text: text.clone(),
+        by: caller.name,
+        precondition,
+    };
     if let Err(rejection) = alerting.client.call_tenant_store::<()>(&tenant.id, request).await? {
         return Ok(error_response(rejection));
     }
 
     // The tenant store has parsed it within a budget.
-    let may_be_affected = alerting.evaluation.querier.has_ingest_rules(&tenant.id);
-    let group = may_be_affected.then(|| work::unmetered(|| parse_group(&text).ok())).flatten();
+    let group = work::unmetered(|| parse_group(&text).ok());
+    if let Some(group) = &group {
+        audit.set_object(format!("{namespace}/{}", group.name));
+    }
+    let group = group.filter(|_| alerting.evaluation.querier.has_ingest_rules(&tenant.id));
     let warnings = group.map(|group| alerting.removal_warnings(&tenant.id, &group)).unwrap_or_default();
     Ok(accepted(warnings))
 }

@@ -7,7 +7,8 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use futures::StreamExt as _;
 use saturn_api::{
-    ApiError, Caller, Charge, Params, Precondition, Resource, Tenant, TextBody, Warnings, success_of,
+    ApiError, AuditNote, Caller, Charge, Params, Precondition, Resource, Tenant, TextBody, Warnings,
+    success_of,
 };
 use saturn_model::{Labels, METRIC_NAME, TenantId, TimestampMs, work};
 use saturn_promql::{SampleValue, Value};
@@ -57,6 +58,8 @@ struct SloStatus {
     period_seconds: i64,
     /// The beginning of the current period in Unix seconds, if it follows a calendar.
     period_start: Option<i64>,
+    /// The time zone of that calendar.
+    time_zone: Option<String>,
     interval_seconds: i64,
     state: SloState,
     /// Whether the SLI is evaluated over each window, because its intervals do not add up or were not recorded.
@@ -298,6 +301,7 @@ impl Alerting {
             objective: slo.objective(),
             period_seconds: slo.period_ms() / 1000,
             period_start: slo.calendar().map(|calendar| calendar.start_ms(time.0) / 1000),
+            time_zone: slo.calendar().map(|calendar| calendar.time_zone().to_owned()),
             interval_seconds: slo.interval_ms() / 1000,
             state,
             reads_whole_windows: measurement.reads_whole_windows(),
@@ -374,12 +378,14 @@ pub(super) async fn set(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
+    audit: AuditNote,
     precondition: Precondition,
     TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
     let slos = parse_slos(&text);
     work::check()?;
     let slos = slos.map_err(ApiError::bad_data)?;
+    audit.set_object(Vec::from_iter(slos.iter().map(Slo::id)).join(", "));
     if slos.len() > 1 && matches!(precondition, Precondition::OneOf(_)) {
         return Err(ApiError::bad_data("an edit takes one SLO: create the others separately"));
     }

@@ -7,25 +7,19 @@ use bytes::Bytes;
 use saturn_cluster::documents::{Document, RequestError};
 use saturn_cluster::store::StoreError;
 use saturn_cluster::{encode_json, failpoints};
-use saturn_model::{Limits, MatchOp, TimestampMs, work};
+use saturn_model::{Limits, MatchOp, TimestampMs};
 use saturn_ruler::alertmanager::api::{self, ServerInfo, WriteResponse};
 use saturn_ruler::alertmanager::check::timeline;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
-use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::alertmanager::notifier::{AlertSource, Notifier, NotifierSettings};
 use saturn_ruler::alertmanager::routing::RouteTree;
-use saturn_ruler::alertmanager::state::{
-    Acknowledgement, AcknowledgementSubject, NotifierKey, NotifierRecord, NotifierState, StateChange,
-};
+use saturn_ruler::alertmanager::state::{NotifierRecord, StateChange};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde_json::Value;
 
 use super::{TenantState, TenantStore, for_rules, for_stored_state};
 use crate::rpc::{AcknowledgeRequest, AlertSelection, AlertmanagerReply, RoutePreview, TenantRequest};
 use crate::stored::{CONFIGURATION_PATH, Event, EventKind};
-
-/// Maximum size of the name and comment of an acknowledgement. Anyone with a link can write them.
-const ACKNOWLEDGEMENT_BYTES_MAX: usize = 1000;
 
 impl TenantStore {
     pub(super) fn read_alertmanager(
@@ -46,59 +40,6 @@ impl TenantStore {
             "silences" => api::get_silences(notifier, parameters, now),
             _ => api::get_silence(notifier, path.trim_start_matches("silence/"), now),
         }
-    }
-
-    pub(super) async fn acknowledge(
-        &self,
-        state: &mut TenantState,
-        acknowledgement: AcknowledgeRequest,
-        now: TimestampMs,
-    ) -> Result<usize, RequestError> {
-        let bytes = acknowledgement.by.len() + acknowledgement.comment.len();
-        if bytes > ACKNOWLEDGEMENT_BYTES_MAX {
-            let text = format!(
-                "name and comment total {bytes} bytes, exceeding the limit of {ACKNOWLEDGEMENT_BYTES_MAX}: \
-                 shorten them"
-            );
-            return Err(RequestError::rejected(400, text));
-        }
-        let target = acknowledged_subjects(state.notifier.state(), &acknowledgement.alerts)?;
-        let AcknowledgeRequest { by, comment, until, .. } = acknowledgement;
-        let (mut changes, mut events) = (Vec::new(), Vec::new());
-        for (subject, labels) in target {
-            let (by, comment) = (by.clone(), comment.clone());
-            let detail = comment.clone();
-            let more = state.notifier.acknowledge(Acknowledgement {
-                subject,
-                by: by.clone(),
-                comment,
-                at: now,
-                until,
-            });
-            if let Some(more) = more {
-                changes.extend(more);
-                events.push(Event {
-                    at: now,
-                    kind: EventKind::Acknowledged,
-                    labels,
-                    by,
-                    detail,
-                    alerts: Vec::new(),
-                    matchers: Vec::new(),
-                });
-            }
-        }
-        let count = events.len();
-        if count == 0 {
-            let text = match acknowledgement.alerts {
-                AlertSelection::Selected(selector) => format!("no firing alert matches {selector}"),
-                AlertSelection::Group(_) => "these alerts are already resolved".to_owned(),
-            };
-            return Err(RequestError::rejected(404, text));
-        }
-        work::check()?;
-        self.change(state, changes, events).await?;
-        Ok(count)
     }
 
     /// Stores posted alerts. At the tenant's limit, only alerts that are already known are renewed or
@@ -216,40 +157,16 @@ impl TenantStore {
 pub(super) fn charge_listing(request: &TenantRequest) -> bool {
     match request {
         TenantRequest::Alertmanager { parameters, .. } => api::charge_filters(parameters),
-        TenantRequest::Acknowledge(AcknowledgeRequest {
-            alerts: AlertSelection::Selected(selector), ..
-        }) => {
-            drop(saturn_promql::parse_selector(selector));
+        TenantRequest::Acknowledge(AcknowledgeRequest { alerts, .. })
+        | TenantRequest::Unacknowledge { alerts, .. } => {
+            if let AlertSelection::Selected(selector) = alerts {
+                drop(saturn_promql::parse_selector(selector));
+            }
         }
-        TenantRequest::Acknowledge(_) => {}
+        TenantRequest::Group(_) => {}
         _ => return false,
     }
     true
-}
-
-/// The alerts or the alert group that an acknowledgement covers, with their labels for the history.
-fn acknowledged_subjects(
-    state: &NotifierState,
-    target: &AlertSelection,
-) -> Result<Vec<(AcknowledgementSubject, LabelSet)>, RequestError> {
-    let matchers = match target {
-        AlertSelection::Selected(selector) => saturn_promql::parse_selector(selector)
-            .map_err(|error| RequestError::rejected(400, error.to_string()))?,
-        AlertSelection::Group(_) => Vec::new(),
-    };
-    let subjects = state.records().filter_map(|record| match (record, record.key(), target) {
-        (NotifierRecord::Alert(alert), NotifierKey::Alert(id), AlertSelection::Selected(_)) => {
-            let value = |name: &str| alert.labels.get(name).map_or("", String::as_str);
-            let is_selected =
-                matchers.iter().all(|matcher| matcher.matches_within_budget(value(matcher.name())));
-            is_selected.then(|| (AcknowledgementSubject::Alert(id), alert.labels.clone()))
-        }
-        (NotifierRecord::Group(group), _, AlertSelection::Group(id)) if group.id == *id => {
-            Some((AcknowledgementSubject::Group(id.clone()), group.labels.clone()))
-        }
-        _ => None,
-    });
-    Ok(subjects.collect())
 }
 
 /// The receivers of an alert with these labels, and when they are notified.

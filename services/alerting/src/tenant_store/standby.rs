@@ -51,7 +51,8 @@ impl TenantStore {
             | TenantRequest::SetConfiguration { .. }
             | TenantRequest::SetSilence { .. }
             | TenantRequest::EndSilence { .. }
-            | TenantRequest::Acknowledge(_) => 409,
+            | TenantRequest::Acknowledge(_)
+            | TenantRequest::Unacknowledge { .. } => 409,
             _ => return Ok(()),
         };
         self.standby_error().map_or(Ok(()), |error| Err(RequestError::rejected(status, error)))

@@ -271,6 +271,7 @@ impl Notifier {
                 continue;
             }
             let Some(mut alert) = sources::merge(old, new, source, now) else { continue };
+            alert.former_groups = old.map(|old| old.former_groups.clone()).unwrap_or_default();
             if !alert.is_resolved(now) {
                 self.join_groups(&mut transaction, &mut alert, now);
             }
@@ -344,7 +345,7 @@ impl Notifier {
                 continue;
             };
             let mut alert = alert.clone();
-            alert.groups.clear();
+            let mut groups = BTreeSet::new();
             for route in self.routes.matching(&alert.labels).into_iter().take_while(|_| work::check().is_ok())
             {
                 let mut group = join_group(&transaction, route, &alert, now);
@@ -357,11 +358,11 @@ impl Notifier {
                 };
                 let latest = TimestampMs(now.0.saturating_add(interval_ms.max(route.group_wait_ms)));
                 group.next_flush = group.next_flush.min(latest);
-                alert.groups.insert(group.id.clone());
+                groups.insert(group.id.clone());
                 kept.insert(group.id.clone());
                 transaction.put(NotifierRecord::Group(group));
             }
-            alert.unreported.retain(|group| alert.groups.contains(group));
+            alert.move_to(groups);
             transaction.put(NotifierRecord::Alert(alert));
         }
         for record in self.state.records() {
@@ -452,6 +453,15 @@ impl Notifier {
         };
         transaction.put(NotifierRecord::Acknowledgement(acknowledgement));
         exists.then(|| transaction.into_changes())
+    }
+
+    /// Ends the acknowledgements that cover an alert. Returns no changes if there are none.
+    pub fn unacknowledge(&self, id: AlertId) -> Vec<StateChange> {
+        let transaction = StateTransaction::new(&self.state);
+        let groups = transaction.alert(id).into_iter().flat_map(|alert| alert.groups.iter().cloned());
+        let subjects = groups.map(AcknowledgementSubject::Group).chain([AcknowledgementSubject::Alert(id)]);
+        let keys = subjects.map(NotifierKey::Acknowledgement);
+        keys.filter(|key| transaction.get(key).is_some()).map(StateChange::Delete).collect()
     }
 }
 

@@ -17,6 +17,9 @@ const RECORD_BYTES: usize = 512;
 /// The id of an alert: the fingerprint of its labels.
 pub type AlertId = u64;
 
+/// Maximum length of [`StoredAlert::former_groups`].
+const FORMER_GROUPS_MAX: usize = 64;
+
 /// The most recently posted version of an alert.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredAlert {
@@ -46,6 +49,9 @@ pub struct StoredAlert {
     /// if it has ended.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unreported: BTreeSet<String>,
+    /// Ids of its groups under earlier configurations, the latest last. Links in sent notifications name them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_groups: Vec<String>,
 }
 
 impl StoredAlert {
@@ -54,10 +60,24 @@ impl StoredAlert {
         self.ends_at <= now
     }
 
+    /// Whether a notification of this group can have listed the alert.
+    pub fn has_been_in(&self, group: &str) -> bool {
+        self.groups.iter().chain(&self.former_groups).any(|id| id == group)
+    }
+
+    /// Moves the alert to other groups.
+    pub(super) fn move_to(&mut self, groups: BTreeSet<String>) {
+        self.former_groups.retain(|id| !groups.contains(id));
+        self.former_groups.extend(self.groups.difference(&groups).cloned());
+        self.former_groups.drain(..self.former_groups.len().saturating_sub(FORMER_GROUPS_MAX));
+        self.unreported.retain(|id| groups.contains(id));
+        self.groups = groups;
+    }
+
     /// Approximate memory of the alert.
     pub(super) fn bytes(&self) -> usize {
-        let groups: usize =
-            self.groups.iter().chain(&self.unreported).chain(self.sources.keys()).map(String::len).sum();
+        let groups = self.groups.iter().chain(&self.unreported).chain(&self.former_groups);
+        let groups: usize = groups.chain(self.sources.keys()).map(String::len).sum();
         labels_bytes(&self.labels) + labels_bytes(&self.annotations) + self.generator_url.len() + groups
     }
 }
@@ -221,7 +241,7 @@ pub struct Delivery {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AcknowledgementSubject {
-    /// All alerts of the group with this id.
+    /// All alerts of the group with this id. Only releases up to 0.4.0 stored these.
     Group(String),
     /// One alert.
     Alert(AlertId),

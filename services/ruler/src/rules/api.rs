@@ -210,6 +210,9 @@ pub struct ApiRule {
     pub alerting: Option<ApiAlertingFields>,
     pub name: String,
     pub query: String,
+    /// The expression as written, if `query` has its macros expanded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expr: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
     pub health: &'static str,
@@ -377,6 +380,7 @@ fn api_rule(group: &RuleGroup, rule: &Rule, state: &RuleState, timing: Evaluatio
         alerting,
         name: rule.name.clone(),
         query: rule.query.clone(),
+        expr: rule.macro_expr().map(str::to_owned),
         health,
         last_error,
         evaluation_time: timing.seconds,

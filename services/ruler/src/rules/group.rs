@@ -117,6 +117,11 @@ pub struct AlertingOptions {
 }
 
 impl Rule {
+    /// The expression as written, if [`Rule::query`] has the expansion of a macro in it.
+    pub fn macro_expr(&self) -> Option<&str> {
+        saturn_promql::calls_macro(&self.expr).then_some(&self.expr)
+    }
+
     /// Creates a generated rule.
     pub(crate) fn new(name: &str, expr: String, labels: BTreeMap<String, String>, kind: RuleKind) -> Self {
         Self { name: name.to_owned(), query: expr.clone(), expr, labels, kind, at: Position::default() }

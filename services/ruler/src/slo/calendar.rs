@@ -86,6 +86,11 @@ impl TryFrom<CalendarSpec> for Calendar {
 }
 
 impl Calendar {
+    /// The name of the time zone in which its periods begin.
+    pub fn time_zone(&self) -> &str {
+        self.spec.time_zone.as_deref().unwrap_or("UTC")
+    }
+
     /// The usual length of a period, by which its series are named.
     pub(super) fn nominal_ms(&self) -> i64 {
         match self.unit {
