@@ -267,7 +267,7 @@ fn describe_changed(report: &TenantReport, changes: &[String]) -> String {
     };
     let settings = report.settings.iter().filter(|setting| is_changed(&setting.name));
     let rows =
-        settings.map(|setting| vec![setting.name.clone(), setting.value.clone(), setting.origin.clone()]);
+        settings.map(|setting| vec![setting.name.clone(), shown_value(setting), setting.origin.clone()]);
     format_table(&["SETTING", "VALUE", "SOURCE"], &Vec::from_iter(rows))
 }
 
@@ -348,16 +348,21 @@ fn describe_all(reports: &[TenantReport]) -> String {
     let text = |setting: &TenantSettingReport| format!("{}={}", setting.name, setting.value);
     let row = |report: &TenantReport| {
         let target = report.tenant.clone().unwrap_or_else(|| "(all)".to_owned());
-        let set = report.settings.iter().filter(|setting| setting.origin != "built in");
+        let set =
+            report.settings.iter().filter(|setting| !["built in", RETENTION].contains(&&*setting.origin));
         vec![target, set.map(text).collect::<Vec<_>>().join(" ")]
     };
     format_table(&["TENANT", "SETTINGS"], &reports.iter().map(row).collect::<Vec<_>>())
 }
 
+fn shown_value(TenantSettingReport { value, effective, .. }: &TenantSettingReport) -> String {
+    effective.as_ref().map_or_else(|| value.clone(), |effective| format!("{value} (in effect: {effective})"))
+}
+
 fn describe_settings(report: &TenantReport) -> String {
     let row = |setting: &TenantSettingReport| {
-        let TenantSettingReport { name, value, origin, help } = setting.clone();
-        vec![name, value, origin, help]
+        let TenantSettingReport { name, origin, help, .. } = setting.clone();
+        vec![name, shown_value(setting), origin, help]
     };
     let rows: Vec<Vec<String>> = report.settings.iter().map(row).collect();
     let blocked = if report.blocked_queries.is_empty() {
@@ -441,6 +446,7 @@ mod tests {
             name: name.into(),
             value: value.into(),
             origin: origin.into(),
+            effective: None,
             help: "What it is.".into(),
         };
         let all = TenantReport {

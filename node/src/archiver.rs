@@ -23,7 +23,9 @@ use saturn_archive::{
     ArchiveError, ArchiveLeaderState, ArchiveSpan, ArchiveView, NotOwner, ObjectReader, Owner, PREFIX,
     PendingObject, read_index,
 };
-use saturn_cluster::{Clock, Intervals, Leadership, NodeContext, NodeState, Services, Serving, encode_json};
+use saturn_cluster::{
+    Clock, ClusterError, Intervals, Leadership, NodeContext, NodeState, Services, Serving, encode_json,
+};
 use saturn_model::ShardId;
 use saturn_proto::report::{ArchiveNodeReport, PendingObjectReport};
 use saturn_ring::ClusterId;
@@ -360,6 +362,15 @@ impl Archiver {
                         && !Owner::is_store_responding(self.view.bucket()).await =>
                 {
                     return Err(error.context(format!("shard {}", lead.shard)));
+                }
+                // Leaders change when shards move or nodes restart. It is an error only if the next rounds fail too.
+                Err(error) if matches!(error.downcast_ref(), Some(ClusterError::Unavailable(_))) => {
+                    pending.push(PendingObjectReport {
+                        shard: lead.shard.0,
+                        key: "Raft group".to_owned(),
+                        reason: format!("{error:#}"),
+                        is_loss: false,
+                    });
                 }
                 Err(error) => failure = Some(error.context(format!("shard {}", lead.shard))),
             }

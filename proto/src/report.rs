@@ -108,6 +108,9 @@ pub struct MemberReport {
     /// The member status: `active`, `draining`, `frontend`, or `stranger` if it is not a member.
     #[schemars(extend("enum" = ["active", "draining", "frontend", "stranger"]))]
     pub standing: String,
+    /// Whether it is draining and has no shards left, so that it can be stopped and removed.
+    #[serde(default)]
+    pub is_drained: bool,
     /// Its share of data relative to the other nodes of its zone, or 0 if it is not a member.
     pub weight: u32,
     /// When its state last changed, in RFC 3339; `None` if gossip has not reported it.
@@ -287,8 +290,11 @@ pub struct TenantSettingReport {
     pub name: String,
     /// Its value as operators write it.
     pub value: String,
-    /// The origin of the value: `tenant`, `all tenants` or `built in`.
+    /// The origin of the value: `tenant`, `all tenants`, `built in`, or `retention` for a tier that ends with the raw samples.
     pub origin: String,
+    /// The value that applies instead, if that of a tier is shorter than `retention`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub effective: Option<String>,
     /// Its help text.
     pub help: String,
 }
@@ -692,7 +698,7 @@ pub struct StageReport {
 pub struct UnusedReport {
     /// Active series, over all metrics.
     pub series: u64,
-    /// The metrics that no query and no rule has read, with their active series, in descending order.
+    /// The metrics that nothing reads, with their active series, in descending order.
     pub metrics: Vec<LabelReport>,
     /// The time since which reads are tracked, in RFC 3339, if that is within the requested time range.
     pub since: Option<String>,

@@ -519,6 +519,9 @@ impl RaftGroups {
                 let read = group.raft.ensure_linearizable(option).await;
                 read.map(drop).map_err(|error| match error.forward_to_leader() {
                     Some(forward) => ProposeError::NotLeader(self.name_of(forward.leader_id)),
+                    None if error.api_error().is_some() => {
+                        ProposeError::Unavailable("too few members of the Raft group respond".to_owned())
+                    }
                     None => ProposeError::Unavailable(error.to_string()),
                 })
             })

@@ -106,7 +106,7 @@ impl Cluster {
         let entry = |change: &saturn_ring::ClusterChange| HistoryEntry {
             at: clock::rfc3339(change.at_ms),
             version: change.version,
-            what: with_shown_names(&change.description),
+            what: shown_description(&change.description),
         };
         Ok(meta.history.iter().map(entry).collect())
     }
@@ -246,6 +246,15 @@ fn risks_of(
         risks.push(format!("{absent} moves are waiting for nodes that are down"));
     }
     risks
+}
+
+/// Descriptions are part of the replicated state, so they are corrected here. A drain is recorded when it begins.
+fn shown_description(description: &str) -> String {
+    match description.split_once(' ') {
+        Some((node, "is drained")) => format!("{node} started draining"),
+        Some((node, "is undrained")) => format!("{node} stopped draining"),
+        _ => with_shown_names(description),
+    }
 }
 
 /// Gives the settings in a stored description the names that operators use. Tenant names and selectors stay as they are.

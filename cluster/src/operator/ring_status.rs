@@ -150,7 +150,7 @@ impl RingStatus {
                 .groups()
                 .and_then(|groups| groups.cluster_meta())
                 .is_some_and(|meta| meta.is_paused),
-            leader: self.leader(),
+            leader: self.leader(&view),
             metadata_voters: self.metadata_voters(),
             members: members.collect(),
         }
@@ -191,10 +191,19 @@ impl RingStatus {
             .collect()
     }
 
-    fn leader(&self) -> Option<String> {
+    /// Raft remembers a leader until there is another one, also if it is down or has lost its majority.
+    fn leader(&self, view: &GossipView) -> Option<String> {
         let groups = self.groups()?;
-        let leader = groups.name_of(groups.status(GroupId::CLUSTER)?.leader);
-        leader.map(|id| id.to_string())
+        let leader = groups.name_of(groups.status(GroupId::CLUSTER)?.leader)?.to_string();
+        let is_down = |id: &String| {
+            view.members
+                .iter()
+                .any(|state| state.member.id.as_str() == id && state.liveness == Liveness::Down)
+        };
+
+        let voters = self.metadata_voters();
+        let down = voters.iter().filter(|id| is_down(id)).count();
+        (!is_down(&leader) && 2 * down < voters.len().max(1)).then_some(leader)
     }
 
     fn metadata_voters(&self) -> Vec<String> {
@@ -221,6 +230,9 @@ impl RingStatus {
         let zone = registered.map(|r| r.zone.to_string());
         let generation = registered.map(|r| r.generation.to_string());
         let from_gossip = |text: fn(&MemberState) -> String| state.map(text);
+        let shards_owned = placement.map_or(0, |p| p.slots_of(id));
+        let shards_coming = count_moves(placement, |_, moving| moving.to == *id);
+        let is_draining = registered.is_some_and(|registered| registered.standing == MemberStatus::Draining);
         MemberReport {
             id: id.to_string(),
             zone: zone.or(from_gossip(|s| s.member.zone.to_string())).unwrap_or_default(),
@@ -228,8 +240,8 @@ impl RingStatus {
                 .and_then(|r| r.cell)
                 .filter(|_| placement.is_some_and(|p| p.replication_factor > 1)),
             state: state_text(state, registered).into(),
-            shards_owned: placement.map_or(0, |p| p.slots_of(id)),
-            shards_coming: count_moves(placement, |_, moving| moving.to == *id),
+            shards_owned,
+            shards_coming,
             shards_leaving: count_moves(placement, |record, moving| {
                 record.slots.get(usize::from(moving.slot)) == Some(id)
             }),
@@ -237,6 +249,7 @@ impl RingStatus {
                 None if self.peer_health.is_frontend(id) => "frontend".into(),
                 registered => status_text(registered).into(),
             },
+            is_drained: is_draining && shards_owned + shards_coming == 0,
             weight: registered.map_or(0, |registered| registered.weight),
             since,
             generation: generation.or(from_gossip(|s| s.member.generation.to_string())).unwrap_or_default(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use saturn_model::settings::{RETENTION, tier_of};
 use saturn_model::{ShardId, TenantId, format_duration};
 use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport};
 use saturn_ring::{
@@ -318,14 +319,13 @@ fn check_dedup_intervals(tenants: &TenantConfigs) -> Result<(), ClusterError> {
 
 fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport {
     let report = |setting: &TenantSetting| {
-        let own = tenant.and_then(|tenant| tenants.own_value(Some(tenant), setting.name));
-        let default = tenants.own_value(None, setting.name);
-        let origin = match (own, default) {
-            (Some(_), _) => "tenant",
-            (None, Some(_)) => "all tenants",
-            (None, None) => "built in",
-        };
-        setting_report(setting, tenants.value(tenant, setting), origin)
+        let value = tenants.value(tenant, setting);
+        let raw = tenants.retentions(tenant).raw;
+        let is_extended = tier_of(setting.name).is_some_and(|tier| !tier.is_optional()) && value < raw;
+        TenantSettingReport {
+            effective: is_extended.then(|| setting.format_value(raw)),
+            ..setting_report(setting, value, origin_of(tenants, tenant, setting))
+        }
     };
     let of_series = tenant.into_iter().flat_map(|tenant| series_settings(tenants, tenant));
     let settings = TENANT_SETTINGS.iter().map(report).chain(of_series).collect();
@@ -334,6 +334,17 @@ fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport
         settings,
         blocked_queries: tenants.blocked_queries(tenant).map(rule_report).collect(),
         expiring: Vec::new(),
+    }
+}
+
+fn origin_of(tenants: &TenantConfigs, tenant: Option<&TenantId>, setting: &TenantSetting) -> &'static str {
+    let inherited = if tenant.is_some() { tenants.value(None, setting) } else { setting.built_in_default() };
+    match (tenant, tenants.own_value(tenant, setting.name)) {
+        (Some(_), Some(_)) => "tenant",
+        (None, Some(_)) => "all tenants",
+        _ if tenants.value(tenant, setting) != inherited => RETENTION,
+        (Some(_), None) => origin_of(tenants, None, setting),
+        (None, None) => "built in",
     }
 }
 
@@ -366,6 +377,7 @@ fn setting_report(setting: &TenantSetting, value: u64, origin: &str) -> TenantSe
         name: TenantSetting::shown_name(setting.name),
         value: setting.format_value(value),
         origin: origin.to_owned(),
+        effective: None,
         help: setting.help.to_owned(),
     }
 }
@@ -394,4 +406,36 @@ pub(crate) fn validate_settings(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::settings::DAY_MS;
+
+    use super::*;
+
+    #[test]
+    fn a_tier_names_the_setting_that_decides_it() {
+        let shop = TenantId::new("shop").expect("valid");
+        let days = |name: &str, days: u64| {
+            TenantChanges::from([(TenantSetting::stored_name(name), Some(days * DAY_MS))])
+        };
+        let tier = |configs: &TenantConfigs| {
+            let settings = report_of(configs, Some(&shop)).settings;
+            let found = settings.into_iter().find(|setting| setting.name == "retention_30m").expect("listed");
+            (found.value, found.origin, found.effective)
+        };
+        let shown = |value: &str, origin: &str| (value.to_owned(), origin.to_owned(), None);
+
+        let defaults = TenantConfigs::default()
+            .with_changes(None, &days("retention", 30))
+            .with_changes(None, &days("retention_30m", 90));
+        let with_retention = |count| defaults.with_changes(Some(&shop), &days("retention", count));
+        assert_eq!(tier(&with_retention(60)), shown("90d", "all tenants"));
+        assert_eq!(tier(&with_retention(10)), shown("10d", "retention"));
+        assert_eq!(tier(&with_retention(100)), shown("100d", "retention"));
+
+        let shorter = defaults.with_changes(Some(&shop), &days("retention_30m", 20));
+        assert_eq!(tier(&shorter), ("20d".to_owned(), "tenant".to_owned(), Some("30d".to_owned())));
+    }
 }

@@ -179,8 +179,7 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
 
 /// A drained node is meant to be stopped, and stays in the member list of each node for a moment after that.
 fn unreachable_finding(member: &MemberReport, detail: String) -> Finding {
-    let has_shards = member.shards_owned + member.shards_leaving + member.shards_coming > 0;
-    if member.standing == "draining" && !has_shards {
+    if member.is_drained {
         let detail = format!("{detail}; it is drained, so remove it with `saturnctl ring forget`");
         return finding(Severity::Warn, &member.id, "reachable", detail);
     }

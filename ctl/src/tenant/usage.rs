@@ -125,6 +125,7 @@ mod tests {
                 name: name.into(),
                 value: value.into(),
                 origin: "tenant".into(),
+                effective: None,
                 help: String::new(),
             };
             let settings =

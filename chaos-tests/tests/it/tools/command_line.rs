@@ -130,7 +130,7 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
     // A log gets the plan, the accepted change and one line about the moves. The result is the ring after the
     // change.
     let drained = run(&cluster, &["ring", "drain", "node-4", "--yes", "--wait", "--timeout", "2m"])?;
-    ensure!(drained.code == Some(0) && drained.out.contains("draining"), "{drained:?}");
+    ensure!(drained.code == Some(0) && drained.out.contains(" drained "), "{drained:?}");
     let told = drained.err.split_once("node-4 is draining.\n").context("what was accepted")?.1;
     ensure!(told == "all shards are in place\n", "{told:?}");
 

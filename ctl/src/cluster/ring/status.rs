@@ -124,6 +124,7 @@ fn row(member: &MemberReport) -> Vec<String> {
     };
     let membership = match member.standing.as_str() {
         "stranger" => "not a member",
+        _ if member.is_drained => "drained",
         other => other,
     };
     let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".into());
@@ -152,6 +153,7 @@ mod tests {
             shards_coming: 0,
             shards_leaving: 0,
             standing: "active".into(),
+            is_drained: false,
             weight: 100,
             since: Some("2026-01-01T00:00:00Z".into()),
             version: None,
