@@ -96,13 +96,24 @@ struct Report {
 }
 
 impl Recommender {
-    /// Recommends changes that no reader of the last `last_ms` would notice.
-    async fn recommend(self: &Arc<Self>, tenant: &TenantId, last_ms: i64) -> Result<Report, ApiError> {
+    /// Recommends changes that no reader of the last `last_ms` would notice. It examines at most `aggregations_max`
+    /// metrics for an aggregation.
+    async fn recommend(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+        last_ms: i64,
+        aggregations_max: usize,
+    ) -> Result<Report, ApiError> {
         let (this, own) = (Arc::clone(self), tenant.clone());
-        self.pool.run(tenant, async move { this.analyze(&own, last_ms).await }).await
+        self.pool.run(tenant, async move { this.analyze(&own, last_ms, aggregations_max).await }).await
     }
 
-    async fn analyze(&self, tenant: &TenantId, last_ms: i64) -> Result<Report, ApiError> {
+    async fn analyze(
+        &self,
+        tenant: &TenantId,
+        last_ms: i64,
+        aggregations_max: usize,
+    ) -> Result<Report, ApiError> {
         let serving = self.usage.node.state.serving()?;
         let counts = self
             .usage
@@ -152,7 +163,7 @@ impl Recommender {
             // Without a reader of its rate, the metric may be a gauge.
             let Some(range_ms) = read.usage.rate_range_ms else { continue };
             let usage = read.usage.labels.union(&readers.of_filters);
-            if usage == LabelUsage::ALL || series <= SAVED_SERIES_MIN || examined == AGGREGATIONS_MAX {
+            if usage == LabelUsage::ALL || series <= SAVED_SERIES_MIN || examined == aggregations_max {
                 continue;
             }
             examined += 1;

@@ -19,7 +19,9 @@ const QUERY: Parameter = text("query", "The PromQL expression.").required().exam
 const TIME: Parameter = time("time", "The evaluation time. Default: now.");
 const SELECTORS: Parameter = text("match[]", "A series selector.").repeated().example("up");
 const REGIONS: Parameter = text("regions", "The regions to read, separated by commas, or `*` for all.");
-const EVALUATION: [Parameter; 8] = [
+const INSPECT: Parameter =
+    flag("inspect", "The request does not count as a reader for cost recommendations.");
+const EVALUATION: [Parameter; 9] = [
     duration("timeout", "Shortens the tenant's query timeout."),
     duration("lookback_delta", "How far back a selector looks for a sample."),
     count("limit", "The maximum number of series. 0 means no limit."),
@@ -28,6 +30,7 @@ const EVALUATION: [Parameter; 8] = [
     text("max_source_resolution", "`0s` reads raw samples instead of downsampled data. Default: `auto`."),
     flag("trace", "Adds a `trace` with the time spent on each node."),
     REGIONS,
+    INSPECT,
 ];
 
 impl QueryApi {
@@ -50,13 +53,7 @@ impl QueryApi {
                 .with_suspended_tenants()
                 .rate_limited(),
             RouteGroup::new(read, Filtering::Applied, form_routes(syntax())),
-            // This report covers a whole tenant, such as its rejected series, which label filters cannot restrict.
-            RouteGroup::new(
-                read,
-                Filtering::Rejected,
-                form_routes(listings::report()).with_state(self.clone()),
-            )
-            .rate_limited(),
+            filtered(form_routes(listings::report())),
             RouteGroup::new(read, Filtering::Applied, unsupported::routes()),
             RouteGroup::new(
                 Permission::Cluster(AccessScope::Read),
@@ -112,6 +109,7 @@ fn queries() -> Routes<QueryApi> {
                 time("start", "The earliest exemplar."),
                 time("end", "The latest exemplar."),
                 REGIONS,
+                INSPECT,
             ])
             .parameters(&PARTIAL_RESPONSE)
             .returns::<Vec<SeriesExemplars>>()

@@ -1,4 +1,4 @@
-//! HTTP API of cost recommendations, and of the aggregation rules in effect.
+//! HTTP API of cost recommendations, of unused metrics, and of the aggregation rules in effect.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use saturn_api::{
 use saturn_cluster::Expiry;
 use saturn_ingest::{parse_settings, settings_text};
 use saturn_model::TenantId;
+use saturn_proto::report::{LabelReport, UnusedReport};
 use saturn_ring::AccessScope;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::retention::InputRetention;
-use super::{Recommendation, Recommender, Report, settings};
+use super::{AGGREGATIONS_MAX, Recommendation, Recommender, Report, settings};
 use crate::admin::tenants::store_ingest;
 use crate::usage::api::{USAGE_PERIOD, usage_period_ms};
 
@@ -75,6 +76,10 @@ pub(crate) fn routes(recommender: &Arc<Recommender>) -> Vec<RouteGroup> {
             .manual("operate/cost.md")
             .parameters(&[USAGE_PERIOD])
             .returns::<Report>();
+    let unread = Endpoint::get("/api/v1/cardinality/unused", "Lists the active metrics that nothing reads.")
+        .manual("operate/cost.md#readers")
+        .parameters(&[USAGE_PERIOD])
+        .returns::<UnusedReport>();
     let rules = Endpoint::get("/api/v1/aggregation_rules", "Lists the tenant's aggregation rules.")
         .manual("ingest/aggregation.md")
         .returns::<AggregationRules>();
@@ -92,7 +97,8 @@ pub(crate) fn routes(recommender: &Arc<Recommender>) -> Vec<RouteGroup> {
     ])
     .returns::<RecommendationPreview>();
 
-    let reads = Routes::new().route(list, recommendations).route(aggregation_rules, rules);
+    let reads =
+        Routes::new().route(list, recommendations).route(unused, unread).route(aggregation_rules, rules);
     let changes = Routes::new().route(apply, change);
     vec![
         group(Permission::Tenant(AccessScope::Read), reads).rate_limited(),
@@ -106,7 +112,21 @@ async fn list(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    Ok(success_of(&this.recommend(&tenant.id, usage_period_ms(&params)?).await?, &Warnings::default()))
+    let report = this.recommend(&tenant.id, usage_period_ms(&params)?, AGGREGATIONS_MAX).await?;
+    Ok(success_of(&report, &Warnings::default()))
+}
+
+/// `GET /api/v1/cardinality/unused`: the metrics whose recommendation is to drop them.
+async fn unused(
+    State(this): State<Arc<Recommender>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let Report { series, since, recommendations, .. } =
+        this.recommend(&tenant.id, usage_period_ms(&params)?, 0).await?;
+    let metrics =
+        recommendations.into_iter().map(|drop| LabelReport { name: drop.metric, count: drop.series });
+    Ok(success_of(&UnusedReport { series, metrics: metrics.collect(), since }, &Warnings::default()))
 }
 
 /// `GET /api/v1/aggregation_rules`
@@ -148,7 +168,7 @@ async fn apply(
 ) -> Result<Response, ApiError> {
     let tenant = TenantId::new(&name).map_err(|error| ApiError::bad_data(error.to_string()))?;
     let Report { series, since, covers_period, mut recommendations } =
-        this.recommend(&tenant, usage_period_ms(&params)?).await?;
+        this.recommend(&tenant, usage_period_ms(&params)?, AGGREGATIONS_MAX).await?;
     let wanted: Vec<&str> = params.all("metric").collect();
     recommendations.retain(|one| wanted.is_empty() || wanted.contains(&&*one.metric));
     if let Some(metric) =

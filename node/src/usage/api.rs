@@ -1,4 +1,4 @@
-//! HTTP API of usage reports and unused metrics.
+//! HTTP API of usage reports.
 
 use std::sync::Arc;
 
@@ -6,16 +6,14 @@ use axum::extract::State;
 use axum::response::Response;
 use saturn_api::parameters::{Parameter, duration, text, time};
 use saturn_api::{
-    ApiError, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, Tenants, Warnings,
-    form_routes, success_of,
+    ApiError, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenants, Warnings, form_routes,
+    success_of,
 };
-use saturn_cluster::clock;
 use saturn_model::TenantId;
-use saturn_proto::report::{LabelReport, UnusedReport, UsageReport};
+use saturn_proto::report::UsageReport;
 use saturn_ring::AccessScope;
 
 use super::UsageRecorder;
-use super::reads::{MetricFinder, RecordedReads};
 
 /// Default time range of a usage report.
 const USAGE_MS: i64 = 24 * 3_600_000;
@@ -49,15 +47,10 @@ pub(crate) fn routes(recorder: &Arc<UsageRecorder>) -> Vec<RouteGroup> {
         .parameters(&PERIODS)
         .parameters(&[text("tenant", "Returns only these tenants.").repeated()])
         .returns::<Vec<UsageReport>>();
-    let unread =
-        Endpoint::get("/api/v1/cardinality/unused", "Lists the active metrics that nothing has read.")
-            .parameters(&[USAGE_PERIOD])
-            .returns::<UnusedReport>();
 
     vec![
         group(Permission::Tenant(AccessScope::Read), Routes::new().route(usage_of_tenant, own)),
         group(Permission::Cluster(AccessScope::Read), Routes::new().route(usage_of_all, all)),
-        group(Permission::Tenant(AccessScope::Read), Routes::new().route(unused, unread)).rate_limited(),
     ]
 }
 
@@ -118,24 +111,4 @@ pub(crate) fn usage_period_ms(params: &Params) -> Result<i64, ApiError> {
         return Err(ApiError::parameter("last", "expected at least 1h"));
     }
     Ok(last_ms)
-}
-
-/// `GET /api/v1/cardinality/unused`: the active metrics that no query, rule, listing or export has asked for within `last`.
-async fn unused(
-    State(recorder): State<Arc<UsageRecorder>>,
-    Tenant(tenant): Tenant,
-    params: Params,
-) -> Result<Response, ApiError> {
-    let last_ms = usage_period_ms(&params)?;
-    let counts = recorder.queries.count_by_metric(&tenant, &params, Vec::new()).await?;
-    let mut finder = MetricFinder::new(&recorder, &tenant.id, &counts.series_by_metric);
-    let RecordedReads { metrics: read, since } = finder.recorded_reads(last_ms).await?;
-
-    let unread = counts.series_by_metric.into_iter().filter(|(metric, _)| !read.contains_key(metric));
-    let report = UnusedReport {
-        series: counts.series,
-        metrics: unread.map(|(name, count)| LabelReport { name, count }).collect(),
-        since: since.map(clock::rfc3339),
-    };
-    Ok(success_of(&report, &Warnings::default()))
 }

@@ -61,7 +61,7 @@ pub(crate) async fn query(
     selectors.iter().try_for_each(|selector| filters.charge_reads(selector, 1))?;
     let selectors: Vec<_> = selectors.into_iter().flat_map(|selector| filters.apply(selector)).collect();
     for selection in select_in_tenants(&tenants, &selectors, (start, end))? {
-        api.frontend.queried_metrics.observe_listing(&selection, Kind::Exemplars, "");
+        api.observe_listing(&params, &selection, Kind::Exemplars, "")?;
         let response = coordinator.exemplars(&selection, &budget).await;
         let response = response.map_err(ApiError::from)?;
         incomplete.extend(

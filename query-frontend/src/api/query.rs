@@ -60,7 +60,10 @@ fn range_of(params: &Params) -> Result<QueryTime, ApiError> {
 
 pub(super) fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryRequest, ApiError> {
     Ok(QueryRequest {
-        context: QueryContext::of_request(tenants),
+        context: QueryContext {
+            counts_as_usage: params.counts_as_read()?,
+            ..QueryContext::of_request(tenants)
+        },
         text: params.get("query").unwrap_or_default().to_owned(),
         time,
         timeout: params.timeout()?,
@@ -367,6 +370,22 @@ async fn admit<'a, T: Ord + Send + 'static>(
     Ok(Admitted { serving, selections, listing, _permit })
 }
 
+impl QueryApi {
+    /// Records a listing as a reader of its metrics, unless the request only inspects them.
+    pub(super) fn observe_listing(
+        &self,
+        params: &Params,
+        selection: &Selection,
+        kind: Kind,
+        name: &str,
+    ) -> Result<(), ApiError> {
+        if params.counts_as_read()? {
+            self.frontend.queried_metrics.observe_listing(selection, kind, name);
+        }
+        Ok(())
+    }
+}
+
 /// `/api/v1/series`
 pub(crate) async fn series(
     State(api): State<QueryApi>,
@@ -379,7 +398,7 @@ pub(crate) async fn series(
     let Admitted { serving, selections, mut listing, _permit } =
         admit(&api, &tenants, &params, WithoutMatch::Reject).await?;
     for selection in &selections {
-        api.frontend.queried_metrics.observe_listing(selection, Kind::Series, "");
+        api.observe_listing(&params, selection, Kind::Series, "")?;
         let response = serving.coordinator.series(selection, listing.bounds()).await;
         let marked = |labels: Labels| {
             if tenants.is_federated() {
@@ -405,7 +424,7 @@ pub(crate) async fn labels(
     let Admitted { serving, selections, mut listing, _permit } =
         admit(&api, &tenants, &params, WithoutMatch::MatchAll).await?;
     for selection in &selections {
-        api.frontend.queried_metrics.observe_listing(selection, Kind::LabelNames, "");
+        api.observe_listing(&params, selection, Kind::LabelNames, "")?;
         let response = serving.coordinator.label_names(selection, listing.bounds()).await;
         let shown = |name: String| match name.as_str() {
             TENANT_LABEL if tenants.is_federated() => OWN_TENANT_LABEL.to_owned(),
@@ -442,7 +461,7 @@ pub(crate) async fn label_values(
     }
     let name = if tenants.is_federated() && name == OWN_TENANT_LABEL { TENANT_LABEL } else { &name };
     for selection in &selections {
-        api.frontend.queried_metrics.observe_listing(selection, Kind::LabelValues, name);
+        api.observe_listing(&params, selection, Kind::LabelValues, name)?;
         let response = serving.coordinator.label_values(selection, name, listing.bounds()).await;
         listing.add(response, selection, |value| value)?;
     }

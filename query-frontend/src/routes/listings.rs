@@ -7,7 +7,7 @@ use saturn_api::parameters::{PARTIAL_RESPONSE, Parameter, choice, count, flag, t
 use saturn_api::{Endpoint, Routes};
 use saturn_proto::report::CardinalityReport;
 
-use super::{REGIONS, SELECTORS};
+use super::{INSPECT, REGIONS, SELECTORS};
 use crate::api::lists::active_series;
 use crate::api::lists::cardinality::{self, LabelNamesCardinality, LabelValuesCardinality, TsdbStatus};
 use crate::api::lists::metadata::{self, MetadataEntry};
@@ -43,7 +43,8 @@ const COUNTED: [Parameter; 2] = [
 
 /// The listings that apply label filters.
 pub(super) fn routes() -> Routes<QueryApi> {
-    labels().merge(searches()).each(|endpoint| endpoint.parameters(&PARTIAL_RESPONSE)).merge(counts())
+    let labels = labels().each(|endpoint| endpoint.parameters(&[INSPECT]));
+    labels.merge(searches()).each(|endpoint| endpoint.parameters(&PARTIAL_RESPONSE)).merge(counts())
 }
 
 fn labels() -> Routes<QueryApi> {

@@ -200,9 +200,11 @@ pub(crate) async fn metrics(
         let of_metric = count(&api, &tenant, &params, &of_metric, LABELS_MAX).await?;
         metrics.push(MetricReport { metric, series, labels: labels(of_metric.labels) });
     }
+    // Rejections are counted for the whole tenant, so label filters cannot restrict them.
+    let rejected = if params.filters()?.is_unrestricted() { counts.rejected } else { Default::default() };
     let refused = RejectedSeriesReport {
-        metrics: counts.rejected.metrics.iter().take(limit).map(entry_of).collect(),
-        labels: labels(counts.rejected.labels),
+        metrics: rejected.metrics.iter().take(limit).map(entry_of).collect(),
+        labels: labels(rejected.labels),
     };
     let series_max = Some(tenant.limits.series_max).filter(|max| *max < u64::MAX);
     let report = CardinalityReport { series: counts.series, series_max, metrics, refused };
