@@ -188,6 +188,12 @@ impl DashboardStore<'_> {
             );
             return Err(RequestError::rejected(409, text));
         }
+        if let (Some(deletion), None, Some(1..)) = (&old, current, based_on)
+            && based_on != Some(deletion.version)
+        {
+            let text = format!("the dashboard was deleted by {} while you edited it", deletion.by);
+            return Err(RequestError::rejected(409, text));
+        }
         if current.is_none() {
             let count = self.list()?.len();
             if count >= DASHBOARDS_MAX {

@@ -23,6 +23,7 @@ mod report;
 mod resource;
 mod rows;
 mod shared_export;
+mod sources;
 mod supported;
 
 use std::collections::HashSet;
@@ -58,6 +59,7 @@ pub fn convert(mut dashboard: Value) -> Result<Value, InvalidDashboard> {
     rows::remove_repeated_copies(&mut dashboard);
     shared_export::resolve(&mut dashboard, &mut allowance)?;
     legacy::migrate(&mut dashboard, &mut allowance)?;
+    sources::mark_other_sources(&mut dashboard);
     metricsql::convert_queries(&mut dashboard, &mut allowance)?;
     assign_panel_ids(&mut dashboard);
     Ok(dashboard)
