@@ -191,12 +191,16 @@ async fn supervise(demo: &Demo, address: SocketAddr, dir: &Path, is_new: bool) -
         nodes::wait_until_ready(demo, &demo.nodes).await?;
         nodes::wait_until_ready(demo, &demo.standby).await?;
         regions::connect(demo).await?;
+        let base = format!("http://{address}");
         if is_new {
             samples::backfill(demo).await.context("cannot backfill the demo data")?;
+            traces::connect(demo, &base).await?;
+            inbox::connect(demo, &format!("{base}/demo/inbox")).await?;
+        } else {
+            nodes::update_address(demo, "api/v1/link_templates", &base).await?;
+            nodes::update_address(demo, "am/api/v1/alerts", &base).await?;
         }
-        traces::connect(demo, &format!("http://{address}")).await?;
-        agent::start(demo, address, dir).await?;
-        inbox::connect(demo, &format!("http://{address}/demo/inbox"), is_new).await
+        agent::start(demo, address, dir).await
     };
     if let Err(error) = began.await {
         return error;

@@ -33,6 +33,18 @@ rules:
   annotations: {summary: '{{ $value | humanizePercentage }} of checkouts are failing'}
 "#;
 
+/// It lacks only the URL of the inbox.
+const CONFIGURATION: &str = "\
+route:
+  receiver: inbox
+  group_by: [alertname]
+  group_wait: 1s
+  group_interval: 5s
+receivers:
+  - name: inbox
+    webhook_configs:
+";
+
 const INGEST_SETTINGS: &str = "\
 aggregation:
   - match: http_requests_total{job=\"shop\"}
@@ -76,21 +88,18 @@ pub(super) async fn receive(State(demo): State<Arc<Demo>>, Json(notification): J
 }
 
 /// Stores the rules and SLOs in the cluster, and configures the inbox as the receiver of their alerts.
-pub(super) async fn connect(demo: &Demo, inbox: &str, is_new: bool) -> anyhow::Result<()> {
-    let config = format!(
-        "{{route: {{receiver: inbox, group_by: [alertname], group_wait: 1s, group_interval: 5s}}, \
-         receivers: [{{name: inbox, webhook_configs: [{{url: '{inbox}'}}]}}]}}"
-    );
+pub(super) async fn connect(demo: &Demo, inbox: &str) -> anyhow::Result<()> {
+    let config = format!("{CONFIGURATION}      - url: {inbox}\n");
     let config = json!({ "alertmanager_config": config }).to_string();
     send(demo, |http, url| http.post(format!("{url}/am/api/v1/alerts")).body(config.clone())).await?;
-    if is_new {
-        let (path, operator) = (format!("api/v1/admin/ingest/{TENANT}"), authorization(LOOPBACK_SECRET));
-        let form = [("text", INGEST_SETTINGS)];
-        send(demo, |http, url| {
-            http.post(format!("{url}/{path}")).header("authorization", &operator).form(&form)
-        })
-        .await?;
-    }
+    let operator = authorization(LOOPBACK_SECRET);
+    let form = [("text", INGEST_SETTINGS)];
+    send(demo, |http, url| {
+        http.post(format!("{url}/api/v1/admin/ingest/{TENANT}"))
+            .header("authorization", &operator)
+            .form(&form)
+    })
+    .await?;
     send(demo, |http, url| http.post(format!("{url}/api/v1/slos")).body(include_str!("slos.yml"))).await?;
     send(demo, |http, url| http.post(format!("{url}/config/v1/rules/demo")).body(RULES)).await
 }

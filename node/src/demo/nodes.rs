@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
+use regex::Regex;
 use saturn_cluster::Intervals;
 use saturn_model::format_duration;
 use serde_json::{Value, json};
@@ -194,23 +195,45 @@ pub(super) async fn send(
     demo: &Demo,
     request: impl Fn(&reqwest::Client, &str) -> reqwest::RequestBuilder,
 ) -> anyhow::Result<()> {
+    let response = request_with_retries(demo, request).await?;
+    let (status, url) = (response.status(), response.url().clone());
+    if status.is_success() {
+        return Ok(());
+    }
+    bail!("cannot set up the demo: {url} returned {status}: {}", response.text().await?);
+}
+
+async fn request_with_retries(
+    demo: &Demo,
+    request: impl Fn(&reqwest::Client, &str) -> reqwest::RequestBuilder,
+) -> anyhow::Result<reqwest::Response> {
     let node = demo.nodes.lock().configs().next().context("the demo has no nodes")?.http;
     let deadline = Instant::now() + SETUP_TIMEOUT;
     loop {
         let request = request(&demo.http, &format!("http://{node}"));
         let response = request.header("x-scope-orgid", TENANT).send().await;
         let is_retryable = response.as_ref().map_or(true, |response| response.status().is_server_error());
-        if is_retryable && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            continue;
+        if !is_retryable || Instant::now() >= deadline {
+            return response.context("cannot set up the demo");
         }
-        let response = response.context("cannot set up the demo")?;
-        let (status, url) = (response.status(), response.url().clone());
-        if status.is_success() {
-            return Ok(());
-        }
-        bail!("cannot set up the demo: {url} returned {status}: {}", response.text().await?);
+        tokio::time::sleep(Duration::from_millis(200)).await;
     }
+}
+
+/// Points the demo's own URLs in a stored document at `base`, because its port may have changed. The rest is the user's.
+pub(super) async fn update_address(demo: &Demo, path: &str, base: &str) -> anyhow::Result<()> {
+    let response = request_with_retries(demo, |http, url| http.get(format!("{url}/{path}"))).await?;
+    if !response.status().is_success() {
+        return Ok(());
+    }
+
+    let stored = response.text().await?;
+    let own_url = Regex::new(r"http://127\.0\.0\.1:\d+/demo\b").expect("valid");
+    let updated = own_url.replace_all(&stored, format!("{base}/demo"));
+    if updated == stored {
+        return Ok(());
+    }
+    send(demo, |http, url| http.post(format!("{url}/{path}")).body(updated.to_string())).await
 }
 
 /// Stops processes, and waits until they have exited.
