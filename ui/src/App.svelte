@@ -2,6 +2,7 @@
 <script lang="ts">
   import Search from '@lucide/svelte/icons/search';
   import { describeError } from './api/client';
+  import { guardSecondClick } from './double-click';
   import icon from './icon.svg';
   import { pageAt, PAGES, shortcuts } from './pages';
   import Loading from './components/Loading.svelte';
@@ -56,7 +57,7 @@
   }
 </script>
 
-<svelte:window onkeydown={handleKeydown} />
+<svelte:window onkeydown={handleKeydown} onclickcapture={guardSecondClick} />
 
 <div class="frame">
   <nav aria-label="Main navigation">

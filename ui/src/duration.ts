@@ -19,6 +19,16 @@ export function parseDuration(text: string): number | undefined {
   return parts.reduce((sum, [, count, unit]) => sum + Number(count) * seconds(unit ?? 's'), 0);
 }
 
+/** Parses a duration that a user has entered into seconds, as `saturnctl` does. Throws if it is invalid. */
+export function readDuration(input: string, { allowsZero = false } = {}): number {
+  const text = input.trim();
+  const isValid = /^(\d+y)?(\d+w)?(\d+d)?(\d+h)?(\d+m)?(\d+s)?(\d+ms)?$/.test(text);
+  const seconds = text === '0' ? 0 : isValid ? parseDuration(text) : undefined;
+  if (seconds === undefined || (seconds === 0 && !allowsZero))
+    throw new Error('Enter a duration such as 30s, 5m, 1h30m or 7d.');
+  return seconds;
+}
+
 /** Formats a duration, such as `1h30m`. */
 export function formatDuration(seconds: number): string {
   if (seconds < 1) return `${Math.round(seconds * 1000)}ms`;

@@ -93,6 +93,12 @@ export function queryScope(): { tenants: string; isGlobal: boolean } {
   return { tenants: queriedTenants(), isGlobal: isGlobal() };
 }
 
+/** Returns whether this page shows the user's own queries. Saturn's other pages do not count as readers of a metric. */
+export function showsOwnQueries(): boolean {
+  if (route.page === 'explore') return !route.path[1] && !route.query.has('inspect');
+  return route.page === 'dashboards' && Boolean(route.path[1]);
+}
+
 export function selectTenant(tenant: string): void {
   selectScope(tenant || (session.caller?.defaultTenant ?? ''), isGlobal() ? '*' : '');
 }

@@ -10,6 +10,8 @@ import { hasChanges } from './unsaved';
 const ROUTE_LENGTH_MAX = 800;
 const ROUTE_KEY = 'saturn.route';
 const LOOKUP_TIMEOUT_MS = 3000;
+/** Saturn writes to this tenant by itself, so it has samples before any other. */
+const USAGE_TENANT = 'saturn-usage';
 
 export const access = $state({
   /** Whether the session has ended while this tab was open. */
@@ -42,12 +44,14 @@ async function tenantWithData(fallback: string, credential: string): Promise<str
   if ((await list(`api/v1/labels?limit=1&start=${start}`, fallback)).length) return fallback;
 
   const usage = await list<{ tenant: string; samples: number }>('api/v1/status/usage?step=1d', fallback);
-  const [largest] = usage.sort((a, b) => b.samples - a.samples);
+  const [largest] = usage
+    .filter(({ tenant }) => tenant !== USAGE_TENANT)
+    .sort((a, b) => b.samples - a.samples);
   if (largest?.samples) return largest.tenant;
 
   // Usage is recorded only once a minute.
   const known = await list<string>('api/v1/label/__tenant_id__/values', `${fallback}|~*`);
-  return known.find((tenant) => tenant !== fallback) ?? fallback;
+  return known.find((tenant) => tenant !== fallback && tenant !== USAGE_TENANT) ?? fallback;
 }
 
 /** Returns the tenant and the regions for a URL that names none. */
@@ -152,5 +156,7 @@ export async function signIn(credential: string): Promise<boolean> {
 export async function signOut(): Promise<void> {
   forgetCredential();
   if (session.caller?.canSignIn) await fetch(apiUrl('-/sign-out')).catch(() => {});
+  // The next user may have other tenants.
+  updateQuery({ tenant: undefined, regions: undefined });
   location.reload();
 }

@@ -11,7 +11,7 @@ export function guardChanges(isChanged: () => boolean): () => void {
   return () => guards.delete(isChanged);
 }
 
-export const confirmDiscard = (): boolean => confirm('Discard your unsaved changes?');
+export const confirmDiscard = (question = 'Discard your unsaved changes?'): boolean => confirm(question);
 
 /** Returns whether the current page may be replaced. */
 export const mayLeave = (): boolean => !hasChanges() || confirmDiscard();

@@ -1,43 +1,39 @@
-<!-- Dialog that acknowledges an alert, which suppresses repeat notifications for a period. -->
+<!-- Dialog that acknowledges one alert, which suppresses its repeat notifications for a period. -->
 <script lang="ts">
-  import type { GettableAlert } from '#api';
-  import { post, describeError } from '../api/client';
+  import { post } from '../api/client';
+  import type { Labels } from '../charts/series';
+  import { inField } from '../components/action.svelte';
   import Dialog from '../components/Dialog.svelte';
-  import Notice from '../components/Notice.svelte';
-  import { selectorOf } from './alerts';
+  import Field from '../components/Field.svelte';
+  import Form from '../components/Form.svelte';
+  import LabelTags from '../components/LabelTags.svelte';
+  import { readDuration } from '../duration';
+  import { fingerprintOf } from './link';
 
-  let { alert, onclose }: { alert: Pick<GettableAlert, 'labels'>; onclose: () => void } = $props();
+  let { labels, onclose }: { labels: Labels; onclose: () => void } = $props();
+
   let comment = $state('');
   let by = $state('');
   let duration = $state('4h');
-  let errorMessage = $state('');
 
-  async function submit(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
-    try {
-      await post('api/v1/alerts/acknowledge', {
-        match: selectorOf(alert.labels),
-        comment,
-        for: duration,
-        by: by || undefined,
-      });
-      onclose();
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-  }
+  const acknowledge = () =>
+    post('api/v1/alerts/acknowledge', {
+      fingerprint: fingerprintOf(labels),
+      comment,
+      for: inField('for', () => readDuration(duration)),
+      by: by.trim() || undefined,
+    });
 </script>
 
-<Dialog title="Acknowledge {alert.labels.alertname}" {onclose}>
-  <form class="stack" onsubmit={submit}>
+<Dialog title="Acknowledge {labels.alertname}" {onclose}>
+  <Form action="Acknowledge" onsubmit={acknowledge} onsaved={onclose}>
+    <LabelTags {labels} without={['alertname']} />
     <p>
-      Acknowledging shows others that you are handling the alert and pauses repeat notifications. The resolved
-      notification is still sent.
+      Acknowledging shows others that you are handling this one alert, and pauses its repeat notifications.
+      The resolved notification is still sent.
     </p>
-    <label class="field">Your name <input bind:value={by} autocomplete="name" /></label>
-    <label class="field">Comment <input bind:value={comment} /></label>
-    <label class="field">Duration <input bind:value={duration} required /></label>
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    <button class="primary">Acknowledge</button>
-  </form>
+    <Field label="Your name" name="by" bind:value={by} autocomplete="name" />
+    <Field label="Comment" name="comment" bind:value={comment} />
+    <Field label="Duration" name="for" bind:value={duration} required />
+  </Form>
 </Dialog>

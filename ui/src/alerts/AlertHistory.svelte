@@ -34,6 +34,7 @@
     {#if events.length > ROWS_MAX}<p class="quiet">
         and {events.length - ROWS_MAX} more. Narrow the time range or use the filter.
       </p>{/if}
+  {:else if data.events.length}<Notice>No event in this time range matches the filter.</Notice>
   {:else}<Notice>No alert events in this time range.</Notice>{/if}
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>

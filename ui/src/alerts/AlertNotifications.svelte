@@ -1,7 +1,7 @@
 <!-- Who is notified of an alert, and which silences and acknowledgements prevent that. -->
 <script lang="ts">
   import type { AlertDetails, GettableSilence } from '#api';
-  import { describeError } from '../api/client';
+  import { Action } from '../components/action.svelte';
   import Notice from '../components/Notice.svelte';
   import { hasScope } from '../session.svelte';
   import { localTime, timeAgo } from '../time.svelte';
@@ -12,7 +12,7 @@
   let { alert, onchange }: { alert: AlertDetails; onchange: () => void } = $props();
 
   let edited = $state.raw<GettableSilence>();
-  let errorMessage = $state('');
+  const expiry = new Action();
   const lastDelivery = $derived(alert.lastDelivery);
   const formatMinute = (time: string) => localTime(Date.parse(time) / 1000).slice(0, 16);
 
@@ -23,9 +23,7 @@
     return 'The built-in Alertmanager does not have this alert. It is on its way, goes to an external Alertmanager, or is dropped by relabeling.';
   }
 
-  function expire({ id }: GettableSilence): void {
-    expireSilence(id).then(onchange, (error) => (errorMessage = describeError(error)));
-  }
+  const expire = ({ id }: GettableSilence) => expiry.run(() => expireSilence(id).then(onchange));
 </script>
 
 <section class="card stack" aria-label="Notifications">
@@ -55,7 +53,7 @@
       {/if}
     </div>
   {/each}
-  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+  {#if expiry.error}<Notice kind="bad">{expiry.error.message}</Notice>{/if}
 </section>
 {#if edited}<SilenceDialog silence={edited} onclose={() => ((edited = undefined), onchange())} />{/if}
 

@@ -133,6 +133,7 @@
           {labels}
           state={alert.state}
           {activeAt}
+          isAcknowledged={Boolean(alert.acknowledgement)}
           findRule={rule ? async () => rule : undefined}
           onchange={refresh}
         />

@@ -10,6 +10,7 @@
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link, linkWith, route, updateQuery } from '../router.svelte';
   import { ago, poll, time } from '../time.svelte';
+  import { hasChanges } from '../unsaved';
   import AlertActions from './AlertActions.svelte';
   import {
     type AlertState,
@@ -113,15 +114,18 @@
   $effect(() => {
     void time.range;
     void refresh();
-    return poll(refresh, POLL_INTERVAL_MS);
+    // An alert that has resolved would take its open dialog along.
+    return poll(() => hasChanges() || refresh(), POLL_INTERVAL_MS);
   });
 
   /** Alertmanager's links escape the receiver as a regular expression. */
   const isOfReceiver = ({ receivers }: AlertRow) =>
-    !receiver || receivers.some((name) => name === receiver || name === receiver.replace(/\\(.)/g, '$1'));
+    receivers.some((name) => name === receiver || name === receiver?.replace(/\\(.)/g, '$1'));
+  /** The receiver of a link may have been renamed or removed, while its alerts still fire. */
+  const hasAlerts = $derived(rows?.some(isOfReceiver) ?? false);
   const visibleRows = $derived(
     (rows ?? [])
-      .filter(isOfReceiver)
+      .filter((row) => !hasAlerts || isOfReceiver(row))
       .filter(({ state, labels, annotations }) =>
         matchesFilter(`${state} ${seriesName(labels)} ${annotations.summary ?? ''}`, filter),
       ),
@@ -141,9 +145,11 @@
       aria-label="Filter the alerts"
     />
     <span class="quiet">{visibleRows.length} of {rows.length}</span>
-    {#if receiver}
+    {#if hasAlerts}
       <span>Only alerts for <b>{receiver}</b>.</span>
       <a href={linkWith({ receiver: undefined })}>Show all</a>
+    {:else if receiver}
+      <span>No alert goes to <b>{receiver}</b> now, so all are shown.</span>
     {/if}
   </div>
   <ScrollArea label="Alerts" isCard>
@@ -180,6 +186,7 @@
                   {state}
                   activeAt={since}
                   findRule={ruleNames.has(labels.alertname ?? '') ? () => findRule(fingerprint) : undefined}
+                  isAcknowledged={Boolean(acknowledgement)}
                   isSmall
                   onchange={refresh}
                 />

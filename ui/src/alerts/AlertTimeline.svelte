@@ -29,12 +29,12 @@
     return () => controller.abort();
   });
 
-  function toRows({ data, start, end, step }: Matrix): TimelineRow[] {
+  function toRows({ data, times }: Matrix): TimelineRow[] {
     const shown = data.result.slice(0, ROWS_MAX);
     const names = shown.map(({ metric: { alertname = '', __name__: _, ...rest } }) =>
       seriesName({ __name__: alertname, ...rest }),
     );
-    const { times, columns } = toColumns(shown, start, end, step, names);
+    const { columns } = toColumns(shown, times, names);
     const { bad, warn } = canvasColours();
     const state = (value: number) =>
       value > 1 ? { colour: bad, text: 'firing' } : { colour: warn, text: 'pending' };

@@ -2,24 +2,24 @@
 <script lang="ts">
   import { onDestroy } from 'svelte';
   import type { RuleGroup } from '#api';
-  import { type ApiResponse, describeError, post } from '../api/client';
+  import { type ApiResponse, post } from '../api/client';
+  import { inField } from '../components/action.svelte';
   import Dialog from '../components/Dialog.svelte';
+  import Field from '../components/Field.svelte';
+  import Form from '../components/Form.svelte';
   import Notice from '../components/Notice.svelte';
-  import { parseDuration } from '../time.svelte';
+  import { readDuration } from '../duration';
 
   let { group, onclose }: { group: RuleGroup; onclose: () => void } = $props();
   let duration = $state('1d');
   let progress = $state<number>();
   let samples = $state(0);
-  let errorMessage = $state('');
   const closing = new AbortController();
   onDestroy(() => closing.abort());
 
-  async function submit(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
-    const [seconds, end] = [parseDuration(duration), Date.now() / 1000];
-    errorMessage = seconds ? '' : 'Enter a duration, such as 7d.';
-    if (!seconds) return;
+  async function backfill(): Promise<void> {
+    const seconds = inField('duration', () => readDuration(duration));
+    const end = Date.now() / 1000;
     samples = 0;
     try {
       for (let start: number | null = end - seconds; start !== null;) {
@@ -34,22 +34,18 @@
       }
       progress = 1;
     } catch (error) {
-      [progress, errorMessage] = [undefined, describeError(error)];
+      progress = undefined;
+      throw error;
     }
   }
 </script>
 
-<Dialog title="Backfill {group.name}" {onclose}>
-  <form class="stack" onsubmit={submit}>
+<Dialog title="Backfill {group.name}" isChanged={(progress ?? 1) < 1} question="Stop the backfill?" {onclose}>
+  <Form action="Start backfill" onsubmit={backfill}>
     <p>Evaluates the recording rules of this group over a past range, and replaces their results in it.</p>
-    <label class="field">Duration until now <input bind:value={duration} required /></label>
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    {#if progress === undefined}
-      <button class="primary">Start backfill</button>
-    {:else if progress < 1}
-      <progress value={progress} aria-label="Backfill progress"></progress>
-    {:else}
-      <Notice kind="good">Stored {samples} samples.</Notice>
-    {/if}
-  </form>
+    <Field label="Duration until now" name="duration" bind:value={duration} required />
+    {#if progress === 1}<Notice kind="good">Stored {samples} samples.</Notice>
+    {:else if progress !== undefined}<progress value={progress} aria-label="Backfill progress"
+      ></progress>{/if}
+  </Form>
 </Dialog>

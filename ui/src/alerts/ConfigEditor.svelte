@@ -3,34 +3,29 @@
   import Plus from '@lucide/svelte/icons/plus';
   import type { ConfigVersion } from '#api';
   import { describeError } from '../api/client';
+  import type { Tagged } from '../api/conditional';
   import Dialog from '../components/Dialog.svelte';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
-  import { localTime } from '../time.svelte';
+  import YamlEditor from '../components/YamlEditor.svelte';
   import { type Bundle, decodeBundle, encodeBundle } from './config';
-  import { isConflict, type Tagged } from './conditional';
-  import ConflictNotice from './ConflictNotice.svelte';
-  import { checkConfig, fetchConfig, fetchConfigVersions, saveConfig, taggedVersion } from './receivers';
+  import { checkConfig, fetchConfigVersions, saveConfig } from './receivers';
 
   let { onclose }: { onclose: () => void } = $props();
 
   const DEBOUNCE_MS = 600;
 
   let versions = $state.raw<ConfigVersion[]>([]);
-  let bundle = $state<Bundle>();
-  let loadedText = $state('');
+  let text = $state('');
   let outcome = $state.raw<{ warnings: string[] } | { error: string }>();
-  let errorMessage = $state('');
-  let conflicting = $state.raw<Tagged>();
 
-  const text = $derived(bundle ? encodeBundle($state.snapshot(bundle)) : '');
+  const bundle = $derived(decodeBundle(text));
+  const files = $derived(bundle.template_files);
 
-  fetchConfigVersions()
-    .then((all) => {
-      [versions, bundle] = [all, decodeBundle(all[0]?.text)];
-      loadedText = text;
-    })
-    .catch((error) => (errorMessage = describeError(error)));
+  async function read(): Promise<Tagged> {
+    versions = await fetchConfigVersions();
+    return { text: encodeBundle(decodeBundle(versions[0]?.text)), tag: versions[0]?.etag ?? undefined };
+  }
 
   $effect(() => {
     const checked = text;
@@ -44,42 +39,60 @@
     return () => clearTimeout(timer);
   });
 
-  async function save(replaced: Tagged): Promise<void> {
-    try {
-      await saveConfig({ text, tag: replaced.tag });
-      onclose();
-    } catch (error) {
-      errorMessage = describeError(error);
-      if (isConflict(error)) conflicting = await fetchConfig().catch(() => undefined);
-    }
-  }
+  const change = (changes: Partial<Bundle>) => (text = encodeBundle({ ...bundle, ...changes }));
+  const setTemplate = (name: string, content: string) =>
+    change({ template_files: { ...files, [name]: content } });
 
-  function addTemplate(files: Record<string, string>): void {
+  function addTemplate(): void {
     let number = 1;
     while (`template-${number}.tmpl` in files) number += 1;
-    files[`template-${number}.tmpl`] = '{{ define "custom.title" }}{{ .CommonLabels.alertname }}{{ end }}\n';
+    setTemplate(
+      `template-${number}.tmpl`,
+      '{{ define "custom.title" }}{{ .CommonLabels.alertname }}{{ end }}\n',
+    );
+  }
+
+  function removeTemplate(name: string): void {
+    const { [name]: _, ...template_files } = files;
+    change({ template_files });
   }
 </script>
 
-<Dialog title="Alertmanager configuration" isWide isChanged={text !== loadedText} {onclose}>
-  <div class="stack">
-    {#if bundle}
-      {const files = $derived(bundle.template_files)}
+<Dialog title="Alertmanager configuration" isWide {onclose}>
+  <YamlEditor
+    label="Configuration (YAML)"
+    {read}
+    write={(text, tag) => saveConfig({ text, tag })}
+    bind:text
+    {versions}
+    canSubmit={!outcome || !('error' in outcome)}
+    ondone={onclose}
+  >
+    {#snippet editor()}
       <label class="field">
-        Configuration (YAML) <textarea
+        Configuration (YAML)
+        <textarea
           class="mono"
           rows="18"
-          wrap="off"
           spellcheck="false"
-          bind:value={bundle.alertmanager_config}></textarea>
+          bind:value={
+            () => bundle.alertmanager_config, (alertmanager_config) => change({ alertmanager_config })
+          }></textarea>
       </label>
-      {#each Object.keys(files) as name (name)}
+      {#each Object.entries(files) as [name, content] (name)}
         <label class="field">
           Template {name}
-          <textarea class="mono" rows="5" spellcheck="false" bind:value={files[name]}></textarea>
+          <textarea
+            class="mono"
+            rows="5"
+            spellcheck="false"
+            bind:value={() => content, (typed) => setTemplate(name, typed)}></textarea>
         </label>
-        <div><button class="small" onclick={() => delete files[name]}>Remove {name}</button></div>
+        <div>
+          <button type="button" class="small" onclick={() => removeTemplate(name)}>Remove {name}</button>
+        </div>
       {/each}
+      <div><button type="button" onclick={addTemplate}><Plus size={16} /> Add template</button></div>
       {#if !outcome}<Loading text="Validating" />
       {:else if 'error' in outcome}<Notice kind="bad">{outcome.error}</Notice>
       {:else}
@@ -87,34 +100,6 @@
           {['The configuration is valid.', ...outcome.warnings].join('\n')}
         </Notice>
       {/if}
-      <div class="row spread">
-        <div class="row">
-          <button
-            class="primary"
-            disabled={outcome && 'error' in outcome}
-            onclick={() => save(taggedVersion(versions[0]))}
-          >
-            Save
-          </button>
-          <button onclick={() => addTemplate(files)}><Plus size={16} /> Add template</button>
-        </div>
-        {#if versions.length > 1}
-          <label class="row">
-            Version
-            <select
-              onchange={(event) => (bundle = decodeBundle(versions[event.currentTarget.selectedIndex]?.text))}
-            >
-              {#each versions as { version, time, by, text } (version)}
-                <option disabled={text === null}>
-                  {localTime(Date.parse(time) / 1000)} by {by}{text === null ? ', deleted' : ''}
-                </option>
-              {/each}
-            </select>
-          </label>
-        {/if}
-      </div>
-    {:else if !errorMessage}<Loading />{/if}
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    {#if conflicting}<ConflictNotice stored={conflicting.text} onoverwrite={() => save(conflicting!)} />{/if}
-  </div>
+    {/snippet}
+  </YamlEditor>
 </Dialog>

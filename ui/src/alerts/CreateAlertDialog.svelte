@@ -3,17 +3,21 @@
 -->
 <script lang="ts">
   import { describeError } from '../api/client';
+  import { isConflict, writeIf } from '../api/conditional';
   import { expandForRule, queryRange } from '../api/query';
   import { canvasColours } from '../charts/colours';
   import { shortNames, toColumns, type Columns } from '../charts/series';
   import StateTimeline, { type TimelineRow } from '../charts/StateTimeline.svelte';
-  import Loading from '../components/Loading.svelte';
+  import { FieldError, inField } from '../components/action.svelte';
   import Dialog from '../components/Dialog.svelte';
+  import Field from '../components/Field.svelte';
+  import Form from '../components/Form.svelte';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
+  import { readDuration } from '../duration';
   import { navigate } from '../router.svelte';
   import { queryScope } from '../session.svelte';
-  import { formatDuration, parseDuration, type TimeRange } from '../time.svelte';
-  import { isConflict, writeIf } from './conditional';
+  import { formatDuration, type TimeRange } from '../time.svelte';
   import {
     anomalyCondition,
     BASELINES,
@@ -41,7 +45,7 @@
   let name = $state('');
   let severity = $state('warning');
   let summary = $state('');
-  let errorMessage = $state('');
+  let previewError = $state('');
   let preview = $state.raw<{ rows: TimelineRow[]; range: TimeRange; times: number; seconds: number }>();
 
   /** The expression of the rule, with its variables expanded. */
@@ -58,7 +62,9 @@
 
   const expand = async () =>
     expandForRule(
-      type === 'anomaly' ? anomalyCondition(condition.operand, anomaly) : joinCondition(condition),
+      inField('limit', () =>
+        type === 'anomaly' ? anomalyCondition(condition.operand, anomaly) : joinCondition(condition),
+      ),
     );
 
   /** Keeps a pending period that the user has changed. */
@@ -67,17 +73,12 @@
     type = next;
   }
 
-  function pendingSeconds(): number {
-    const seconds = parseDuration(duration.trim());
-    if (seconds === undefined)
-      throw new Error(`Invalid pending period "${duration}". Use a value such as 0s or 5m.`);
-    return seconds;
-  }
+  const pendingSeconds = () => inField('for', () => readDuration(duration, { allowsZero: true }));
 
   $effect(() => {
     void [type, condition.operator, condition.threshold, anomaly.mode, anomaly.deviations, duration];
     preview = undefined;
-    expression = errorMessage = '';
+    expression = previewError = '';
     if (lacksThreshold) return;
     const controller = new AbortController();
     const timer = setTimeout(() => void loadPreview(controller.signal), DEBOUNCE_MS);
@@ -103,11 +104,11 @@
       );
       preview = {
         range,
-        ...firingPeriods(toColumns(series, response.start, response.end, response.step, names), seconds),
+        ...firingPeriods(toColumns(series, response.times, names), seconds),
       };
-      errorMessage = '';
+      previewError = '';
     } catch (error) {
-      if (!signal.aborted) errorMessage = describeError(error);
+      if (!signal.aborted) previewError = describeError(error);
     }
   }
 
@@ -124,7 +125,7 @@
           since ??= time;
           if (time - since < pending) return;
           const last = spans.at(-1);
-          if (last && last.end === time) last.end = time + STEP;
+          if (last && last.end >= time) last.end = time + STEP;
           else spans.push({ start: time, end: time + STEP, colour: bad, text: 'would have fired' });
         }
       });
@@ -135,32 +136,35 @@
     return { rows: rows.filter(({ spans }) => spans.length), times: count, seconds: total };
   }
 
-  async function save(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
-    try {
-      const annotations = summary ? { summary } : {};
-      const rule = {
-        alert: name,
-        expr: await expand(),
-        for: duration.trim(),
-        labels: { severity },
-        annotations,
-      };
-      // JSON is valid YAML.
-      const body = JSON.stringify({ name, alert_interval: '1s', ...sources, rules: [rule] });
-      await writeIf('config/v1/rules/alerts', undefined, body);
-      onclose();
-      navigate('alerts/rules');
-    } catch (error) {
-      errorMessage = isConflict(error)
-        ? `An alert rule named ${name} already exists. Choose another name, or edit the rule under Alerts > Rules.`
-        : describeError(error);
-    }
+  async function save(): Promise<void> {
+    pendingSeconds();
+    const alert = name.trim();
+    const fields = {
+      alert,
+      for: duration.trim(),
+      labels: { severity },
+      annotations: summary ? { summary } : {},
+    };
+    const rules = [{ ...fields, expr: await expand() }];
+    // JSON is valid YAML.
+    const body = JSON.stringify({ name: alert, alert_interval: '1s', ...sources, rules });
+    await writeIf('config/v1/rules/alerts', undefined, body).catch((error: unknown) => {
+      if (!isConflict(error)) throw error;
+      throw new FieldError(
+        'name',
+        `${describeError(error)}. Choose another name, or edit it under Alerts > Rules.`,
+      );
+    });
+  }
+
+  function showRules(): void {
+    onclose();
+    navigate('alerts/rules');
   }
 </script>
 
 <Dialog title="Create alert rule" isWide {onclose}>
-  <form class="stack" onsubmit={save}>
+  <Form action="Create rule" onsubmit={save} onsaved={showRules} createsObject>
     <pre class="card query">{expression || condition.operand}</pre>
     <div class="row">
       <label class="field">
@@ -176,21 +180,30 @@
               </option>{/each}
           </select>
         </label>
-        <label class="field">
-          Tolerance (standard deviations)
-          <input bind:value={anomaly.deviations} inputmode="decimal" required size="4" />
-        </label>
+        <Field
+          label="Tolerance (standard deviations)"
+          name="limit"
+          bind:value={anomaly.deviations}
+          inputmode="decimal"
+          required
+          size={4}
+        />
       {:else}
         <label class="field">
           Condition <select bind:value={condition.operator}>
             {#each OPERATORS as option (option)}<option>{option}</option>{/each}
           </select>
         </label>
-        <label class="field">
-          Threshold <input bind:value={condition.threshold} inputmode="decimal" required size="10" />
-        </label>
+        <Field
+          label="Threshold"
+          name="limit"
+          bind:value={condition.threshold}
+          inputmode="decimal"
+          required
+          size={10}
+        />
       {/if}
-      <label class="field">Pending period <input bind:value={duration} size="6" required /></label>
+      <Field label="Pending period" name="for" bind:value={duration} size={6} required />
       <label class="field">
         Severity <select bind:value={severity}>
           <option>info</option><option>warning</option><option>critical</option>
@@ -204,7 +217,8 @@
     {/if}
     <section class="preview" aria-label="Preview of the last week">
       {#if lacksThreshold}<p class="quiet">Enter a threshold to preview when the alert would have fired.</p>
-      {:else if !preview}{#if !errorMessage}<Loading text="Evaluating the last week" />{/if}
+      {:else if previewError}<p class="quiet" role="status">No preview: {previewError}</p>
+      {:else if !preview}<Loading text="Evaluating the last week" />
       {:else}
         <p role="status">
           {#if preview.times}It would have fired {preview.times === 1 ? 'once' : `${preview.times} times`} in the
@@ -220,20 +234,19 @@
           </p>{/if}
       {/if}
     </section>
-    <label class="field">
-      Name <input bind:value={name} required placeholder="HighErrorRate" pattern="\S.*" />
-    </label>
-    <label class="field">
-      Summary <input bind:value={summary} placeholder={'{{ $labels.instance }} is slow: {{ $value }}'} />
-    </label>
+    <Field label="Name" name="name" bind:value={name} required placeholder="HighErrorRate" pattern=".*\S.*" />
+    <Field
+      label="Summary"
+      name="summary"
+      bind:value={summary}
+      placeholder={'{{ $labels.instance }} is slow: {{ $value }}'}
+    />
     {#if sources.source_tenants}
       <Notice>The rule will query these tenants: {sources.source_tenants.join(', ')}.</Notice>
     {/if}
     {#if sources.source_regions}<Notice>The rule will query all regions.</Notice>{/if}
     <NoReceiverNotice isInForm />
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    <button class="primary">Create rule</button>
-  </form>
+  </Form>
 </Dialog>
 
 <style>

@@ -22,6 +22,7 @@
     silenced: ['silenced', ''],
     silence_ended: ['silence expired', ''],
     acknowledged: ['acknowledged', 'accent'],
+    unacknowledged: ['unacknowledged', ''],
   };
   /** The events whose labels are those of one alert. */
   const OF_RULES = ['pending', 'cleared', 'firing', 'resolved'];

@@ -20,7 +20,9 @@
   // The page behind this dialog refreshes its objects and its time. That must not repeat the request.
   // svelte-ignore state_referenced_locally
   const { namespace, group, index, name } = rule;
-  const { start, end } = time.range;
+  const { start } = time.range;
+  // The page may have been open for a while.
+  const end = time.to === 'now' ? Date.now() / 1000 : time.range.end;
   const request = load();
 
   async function load() {
@@ -33,7 +35,7 @@
       end,
     };
     const { data } = await get<Explanations>('api/v1/alerts/why', parameters);
-    return mergeInactive(data.slots);
+    return { rows: mergeInactive(data.slots), storedMs: data.storedMs };
   }
 
   function mergeInactive(evaluations: Explanation[]): (Explanation & { until: number })[] {
@@ -54,8 +56,14 @@
 <Dialog title="Evaluations of {name}" isWide {onclose}>
   {#await request}
     <Loading text="Re-evaluating the rule" />
-  {:then rows}
-    {#if end - start > SECONDS_MAX}<p class="quiet">The last 3 hours of the time range.</p>{/if}
+  {:then { rows, storedMs }}
+    <p class="quiet">
+      The rule was evaluated again on the stored samples of {end - start > SECONDS_MAX
+        ? 'the last 3 hours of'
+        : ''}
+      the time range. Its group was last saved at {localTime(storedMs / 1000)}, so earlier rows show what it
+      would have done. The History tab has what happened.
+    </p>
     <!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
     <div class="scroll lines" role="group" aria-label="Evaluations" tabindex="0" {@attach asCards}>
       <table>
@@ -66,7 +74,10 @@
               <td class="mono">
                 {formatClock(row.slot)}{row.until > row.slot ? ` to ${formatClock(row.until)}` : ''}
               </td>
-              <td><span class="tag {STATE_CLASSES[row.state] ?? ''}">{row.state}</span></td>
+              <td>
+                {#if row.until < storedMs}<span class="tag">would be {row.state}</span>
+                {:else}<span class="tag {STATE_CLASSES[row.state] ?? ''}">{row.state}</span>{/if}
+              </td>
               <td class="mono">{row.series}</td>
               <td>{row.reason}</td>
             </tr>

@@ -1,11 +1,13 @@
 <!-- Dialog that adds a receiver, and can test it first. -->
 <script lang="ts">
   import type { TestResult } from '#api';
-  import { describeError } from '../api/client';
+  import type { Tagged } from '../api/conditional';
+  import { type Action, inField } from '../components/action.svelte';
   import Dialog from '../components/Dialog.svelte';
+  import Field from '../components/Field.svelte';
+  import Form from '../components/Form.svelte';
   import Notice from '../components/Notice.svelte';
   import { addReceiver, decodeBundle, encodeBundle } from './config';
-  import type { Tagged } from './conditional';
   import { formatMatcher, parseMatchers } from './matchers';
   import { checkConfig, fetchConfig, saveConfig } from './receivers';
   import TestResults from './TestResults.svelte';
@@ -13,7 +15,7 @@
   /** `replacesDefault` means that the tenant would lose the receivers of the cluster's default configuration. */
   let { replacesDefault, onclose }: { replacesDefault: boolean; onclose: () => void } = $props();
 
-  interface Field {
+  interface Setting {
     /** The key in the Alertmanager configuration. */
     key: string;
     label: string;
@@ -22,7 +24,7 @@
     isOptional?: boolean;
   }
 
-  const KINDS: Record<string, { name: string; fields: Field[] }> = {
+  const KINDS: Record<string, { name: string; fields: Setting[] }> = {
     slack: {
       name: 'Slack',
       fields: [
@@ -55,22 +57,19 @@
     },
   };
 
-  let form: HTMLFormElement;
   let name = $state('');
   let kind = $state('slack');
   let settings = $state<Record<string, string>>({});
   let requiresTls = $state(true);
   let sendsResolved = $state(true);
   let matchers = $state('');
+  let isExclusive = $state(false);
   let test = $state.raw<Promise<{ results: TestResult[] }>>();
-  let errorMessage = $state('');
 
   const fields = $derived(KINDS[kind]?.fields ?? []);
 
   /** Returns the current configuration with the new receiver. */
   async function build(): Promise<Tagged> {
-    const { text, tag } = await fetchConfig();
-    const bundle = decodeBundle(text);
     const given = Object.fromEntries(
       fields.map(({ key }) => [key, settings[key]?.trim()]).filter(([, value]) => value),
     );
@@ -80,64 +79,72 @@
       send_resolved: sendsResolved,
     };
     const receiver = { name: name.trim(), [`${kind}_configs`]: [integration] };
-    const conditions = parseMatchers(matchers).map(formatMatcher);
-    bundle.alertmanager_config = addReceiver(bundle.alertmanager_config, receiver, conditions);
-    return { text: encodeBundle(bundle), tag };
+    const conditions = inField('matchers', () => parseMatchers(matchers)).map(formatMatcher);
+    const takesAlerts = isExclusive && conditions.length > 0;
+
+    const { text, tag } = await fetchConfig();
+    const bundle = decodeBundle(text);
+    const changed = inField('name', () =>
+      addReceiver(bundle.alertmanager_config, receiver, conditions, takesAlerts),
+    );
+    return { text: encodeBundle({ ...bundle, alertmanager_config: changed }), tag };
   }
 
-  function sendTest(): void {
-    if (form.reportValidity()) test = build().then(({ text }) => checkConfig(text, name.trim()));
-  }
-
-  async function submit(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
-    await build()
-      .then(saveConfig)
-      .then(onclose, (error) => (errorMessage = describeError(error)));
+  function sendTest(form: HTMLFormElement | null, run: Action['run']): void {
+    test = undefined;
+    if (!form?.reportValidity()) return;
+    void run(async () => {
+      test = checkConfig((await build()).text, name.trim());
+      // The results show the error.
+      await test.catch(() => {});
+    });
   }
 </script>
 
-<Dialog title="Add receiver" isChanged={Object.values(settings).some(Boolean)} {onclose}>
-  <form class="stack" bind:this={form} onsubmit={submit}>
+<Dialog title="Add receiver" {onclose}>
+  <Form action="Save" onsubmit={() => build().then(saveConfig)} onsaved={onclose} createsObject>
     {#if replacesDefault}<Notice kind="warn">
         The tenant gets its own configuration, and the receivers of the default one no longer apply.
       </Notice>{/if}
-    <label class="field">
-      Name <input bind:value={name} required pattern=".*\S.*" placeholder="on-call" />
-    </label>
+    <Field label="Name" name="name" bind:value={name} required pattern=".*\S.*" placeholder="on-call" />
     <label class="field">
       Type <select bind:value={kind}>
         {#each Object.entries(KINDS) as [key, { name }] (key)}<option value={key}>{name}</option>{/each}
       </select>
     </label>
     {#each fields as { key, label, type, example, isOptional } (key)}
-      <label class="field">
-        {label}{isOptional ? ' (optional)' : ''}
-        <input
-          {type}
-          bind:value={settings[key]}
-          placeholder={example}
-          required={!isOptional}
-          autocomplete={type === 'password' ? 'new-password' : 'off'}
-        />
-      </label>
+      <Field
+        label="{label}{isOptional ? ' (optional)' : ''}"
+        name={key}
+        {type}
+        bind:value={settings[key]}
+        placeholder={example}
+        required={!isOptional}
+        autocomplete={type === 'password' ? 'new-password' : 'off'}
+      />
     {/each}
     {#if kind === 'email'}<label class="row">
         <input type="checkbox" bind:checked={requiresTls} /> Require TLS
       </label>{/if}
-    <label class="field">
-      Only alerts with these labels (empty: all)
-      <input bind:value={matchers} placeholder={'severity=critical team=~"db|web"'} />
-    </label>
+    <Field
+      label="Only alerts with these labels (empty: all)"
+      name="matchers"
+      bind:value={matchers}
+      placeholder={'severity=critical team=~"db|web"'}
+    />
+    {#if matchers.trim()}
+      <label class="row">
+        <input type="checkbox" bind:checked={isExclusive} /> The other receivers no longer get these alerts
+      </label>
+    {/if}
     <label class="row">
       <input type="checkbox" bind:checked={sendsResolved} /> Also notify when alerts resolve
     </label>
     {#if test}<TestResults request={test} />{/if}
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    <div class="row">
-      <button class="primary">Save</button><button type="button" onclick={sendTest}>
+    {#snippet buttons(run)}
+      <button type="button" onclick={({ currentTarget }) => sendTest(currentTarget.form, run)}>
         Send a test notification
       </button>
-    </div>
-  </form>
+    {/snippet}
+  </Form>
 </Dialog>

@@ -3,36 +3,63 @@
   import Pencil from '@lucide/svelte/icons/pencil';
   import Plus from '@lucide/svelte/icons/plus';
   import { describeError } from '../api/client';
+  import type { Tagged } from '../api/conditional';
+  import { Action } from '../components/action.svelte';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { hasScope } from '../session.svelte';
+  import type { ReceiverDetails } from './config';
   import { fetchConfig, fetchReceivers, notifiesAnyone, saveConfig } from './receivers';
   import ReceiverTest from './ReceiverTest.svelte';
 
   let request = $state.raw(fetchReceivers());
+  let details = $state.raw(new Map<string, ReceiverDetails>());
   let dialog = $state<'add' | 'edit'>();
-  let errorMessage = $state('');
+  /** The last removed receiver, with the change that brings it back. */
+  let removed = $state.raw<{ name: string; undo: Tagged }>();
+  const change = new Action();
+
+  /** Only the configuration has the details, and it may contain secrets. */
+  async function loadDetails(): Promise<void> {
+    if (!hasScope('rules')) return;
+    const [{ decodeBundle, describeReceivers }, { text }] = await Promise.all([
+      import('./config'),
+      fetchConfig(),
+    ]);
+    details = describeReceivers(decodeBundle(text).alertmanager_config);
+  }
+  $effect(() => void request.then(loadDetails).catch(() => (details = new Map())));
 
   function reload(): void {
-    [dialog, request, errorMessage] = [undefined, fetchReceivers(), ''];
+    dialog = undefined;
+    removed = undefined;
+    request = fetchReceivers();
   }
 
   async function remove(name: string): Promise<void> {
-    if (!confirm(`Remove the receiver ${name}? It will get no more notifications.`)) return;
-    try {
-      const { decodeBundle, encodeBundle, removeReceiver } = await import('./config');
-      const { text, tag } = await fetchConfig();
-      const bundle = decodeBundle(text);
-      bundle.alertmanager_config = removeReceiver(bundle.alertmanager_config, name);
-      await saveConfig({ text: encodeBundle(bundle), tag });
-      reload();
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
+    const { decodeBundle, encodeBundle, removeReceiver } = await import('./config');
+    const before = await fetchConfig();
+    const bundle = decodeBundle(before.text);
+    const { text, effects } = removeReceiver(bundle.alertmanager_config, name);
+    if (!confirm([`Remove the receiver ${name}? It will get no more notifications.`, ...effects].join('\n')))
+      return;
+
+    const after = encodeBundle({ ...bundle, alertmanager_config: text });
+    await saveConfig({ text: after, tag: before.tag });
+    const stored = await fetchConfig();
+    reload();
+    if (stored.text === after) removed = { name, undo: { text: before.text, tag: stored.tag } };
   }
 </script>
 
-{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+{#if change.error}<Notice kind="bad">{change.error.message}</Notice>{/if}
+{#if removed}
+  {const { name, undo } = $derived(removed)}
+  <Notice kind="good">
+    The receiver {name} was removed.
+    <button class="small" onclick={() => change.run(() => saveConfig(undo).then(reload))}>Undo</button>
+  </Notice>
+{/if}
 {#await request}
   <Loading />
 {:then status}
@@ -51,23 +78,32 @@
       <button onclick={() => (dialog = 'edit')}><Pencil size={15} /> Edit configuration</button>
     </div>
   {/if}
-  {#each status.receivers.filter(({ integrations }) => integrations.length) as { name, integrations, isRouted } (name)}
+  {#each status.receivers.filter(({ integrations, isRouted }) => integrations.length || (isRouted && !status.isDefault)) as { name, integrations, isRouted } (name)}
     <section class="card stack" aria-label="Receiver {name}">
       <div class="row spread">
         <div class="row">
           <h2>{name}</h2>
-          {#each integrations as kind, index (index)}<span class="tag">{kind}</span>{/each}
+          {#each integrations as kind, index (index)}<span class="tag">{kind}</span>{:else}<span
+              class="tag warn"
+            >
+              discards its alerts
+            </span>{/each}
           {#if !isRouted}<span class="tag warn">no route uses it</span>{/if}
         </div>
-        {#if hasScope('rules') && !status.isDefault}<button
+        {#if hasScope('rules') && !status.isDefault && integrations.length}<button
             class="small danger"
             aria-label="Remove {name}"
-            onclick={() => remove(name)}
+            onclick={() => change.run(() => remove(name))}
           >
             Remove
           </button>{/if}
       </div>
-      {#if hasScope('rules')}<ReceiverTest receiver={name} />{/if}
+      {const { alerts = [], destinations = [] } = $derived(
+        details.get(name) ?? ({} as Partial<ReceiverDetails>),
+      )}
+      {#if alerts.length}<p>Gets {alerts.join('; ')}.</p>{/if}
+      {#if destinations.length}<p class="quiet">Sends to {destinations.join(', ')}</p>{/if}
+      {#if hasScope('rules') && integrations.length}<ReceiverTest receiver={name} />{/if}
     </section>
   {/each}
   {#if dialog === 'add'}

@@ -11,7 +11,10 @@
 
   const submitted = $derived(route.query.get('labels') ?? 'severity=critical');
   let input = $derived(submitted);
+  /** The configuration may have changed, so each test asks again. */
+  let tests = $state(0);
   const request = $derived.by(async () => {
+    void tests;
     const labels = Object.entries(parseLabels(submitted)).map(([name, value]) => `${name}=${value}`);
     const { data } = await get<RoutePreview>('api/v1/alerts/route', {
       label: labels,
@@ -25,6 +28,7 @@
   onsubmit={(event) => {
     event.preventDefault();
     updateQuery({ labels: input || '{}' }, true);
+    tests += 1;
   }}
 >
   <label class="row">

@@ -1,14 +1,13 @@
 <!-- Dialog that edits a rule group as YAML and can restore earlier versions. -->
 <script lang="ts">
   import type { ConfigVersion, ConfigVersions } from '#api';
-  import { get, describeError } from '../api/client';
+  import { ApiError, describeError, get } from '../api/client';
+  import { deleteIf, isConflict, readIfExists, type Tagged, writeIf } from '../api/conditional';
   import Dialog from '../components/Dialog.svelte';
-  import Notice from '../components/Notice.svelte';
-  import { localTime } from '../time.svelte';
-  import { deleteIf, isConflict, readIfExists, readTagged, type Tagged, writeIf } from './conditional';
-  import ConflictNotice from './ConflictNotice.svelte';
+  import Field from '../components/Field.svelte';
+  import YamlEditor from '../components/YamlEditor.svelte';
 
-  let { namespace, group, onclose }: { namespace: string; group?: string; onclose: () => void } = $props();
+  const props: { namespace: string; group?: string; onclose: () => void } = $props();
 
   const EXAMPLE = `name: example
 interval: 1m
@@ -22,100 +21,74 @@ rules:
       summary: '{{ $labels.instance }} is down'
 `;
 
-  // svelte-ignore state_referenced_locally (the dialog keeps the group that it was opened with)
-  let targetNamespace = $state(namespace);
-  let text = $state('');
-  let loadedText = $state('');
-  let loadedTag: string | undefined;
-  let conflicting = $state.raw<Tagged>();
-  let errorMessage = $state('');
+  // svelte-ignore state_referenced_locally (the dialog follows its group when that is created or renamed)
+  let namespace = $state(props.namespace);
+  // svelte-ignore state_referenced_locally
+  let group = $state(props.group);
   let versions = $state.raw<ConfigVersion[]>([]);
-  const path = (group?: string) =>
-    `config/v1/rules/${encodeURIComponent(targetNamespace)}${group ? `/${encodeURIComponent(group)}` : ''}`;
 
-  async function load(): Promise<void> {
-    if (!group) {
-      text = loadedText = EXAMPLE;
-      return;
-    }
-    try {
-      const loaded = await readTagged(path(group));
-      text = loadedText = loaded.text;
-      loadedTag = loaded.tag;
-      versions = (await get<ConfigVersions>('api/v1/alerting/versions', { namespace, group })).data.versions;
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
+  const path = (...names: string[]) =>
+    `config/v1/rules/${[namespace.trim(), ...names].map(encodeURIComponent).join('/')}`;
+
+  async function read(): Promise<Tagged> {
+    if (!group) return { text: EXAMPLE };
+    const [stored, history] = await Promise.all([
+      readIfExists(path(group)),
+      get<ConfigVersions>('api/v1/alerting/versions', { namespace, group }),
+    ]);
+    versions = history.data.versions;
+    return stored;
   }
-  void load();
 
-  /** Returns the name in the draft. The server reports the errors of an invalid one. */
-  async function draftName(): Promise<string> {
+  /** The server reports the errors of an invalid draft. */
+  async function nameIn(text: string): Promise<string> {
     const { parseDocument } = await import('yaml');
     return String(parseDocument(text, { schema: 'failsafe' }).get('name') ?? '');
   }
 
-  /** A draft with another name is a new group, unless the user has chosen to replace one. */
-  async function save(replaced?: Tagged): Promise<void> {
-    let name = '';
-    try {
-      name = await draftName();
-      await writeIf(path(), replaced ? replaced.tag : name === group ? loadedTag : undefined, text);
-    } catch (error) {
-      errorMessage = describeError(error);
-      if (isConflict(error)) conflicting = await readIfExists(path(name)).catch(() => undefined);
-      return;
-    }
+  async function write(text: string, tag?: string): Promise<unknown> {
+    const name = await nameIn(text);
+    if (name === group || !name) return writeIf(path(), tag, text);
 
-    const question = `Saved as ${name}. Delete the rule group ${group}? Otherwise both are evaluated.`;
-    if (group && name !== group && confirm(question)) await remove();
-    else onclose();
-  }
+    const former = tag && group;
+    if (former && (await read()).tag !== tag) throw new ApiError(412, 'the rule group has changed');
+    if (former && !confirm(`Rename the rule group ${former} to ${name}? Its alerts start again.`))
+      return false;
+    await writeIf(path(), undefined, text).catch((error: unknown) => {
+      throw isConflict(error)
+        ? new Error(`Cannot create the rule group ${name}: ${describeError(error)}`)
+        : error;
+    });
+    group = name;
+    if (!former) return;
 
-  async function remove(): Promise<void> {
-    try {
-      await deleteIf(path(group), loadedTag);
-      onclose();
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-  }
-
-  function askToRemove(): void {
-    if (confirm(`Delete the rule group ${group}? Its alerts will be resolved.`)) void remove();
+    await deleteIf(path(former), tag).catch((error: unknown) => {
+      throw new Error(`Saved as ${name}, but ${former} is evaluated too: ${describeError(error)}`);
+    });
   }
 </script>
 
 <Dialog
   title={group ? `${namespace} / ${group}` : 'New rule group'}
   isWide
-  isChanged={text !== loadedText}
-  {onclose}
+  isChanged={!group && namespace !== props.namespace}
+  onclose={props.onclose}
 >
-  <div class="stack">
-    {#if !group}<label class="field">Namespace <input bind:value={targetNamespace} /></label>{/if}
-    <label class="field">
-      Rule group (YAML) <textarea class="mono" rows="18" spellcheck="false" bind:value={text}></textarea>
-    </label>
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    {#if conflicting}<ConflictNotice stored={conflicting.text} onoverwrite={() => save(conflicting)} />{/if}
-    <div class="row spread">
-      <div class="row">
-        <button class="primary" onclick={() => save()}>Save</button>
-        {#if group}<button class="danger" onclick={askToRemove}>Delete</button>{/if}
-      </div>
-      {#if versions.length > 1}
-        <label class="row">
-          Version
-          <select onchange={(event) => (text = versions[event.currentTarget.selectedIndex]?.text ?? text)}>
-            {#each versions as { version, time, by, text } (version)}
-              <option disabled={text === null}>
-                {localTime(Date.parse(time) / 1000)} by {by}{text === null ? ', deleted' : ''}
-              </option>
-            {/each}
-          </select>
-        </label>
-      {/if}
-    </div>
-  </div>
+  <YamlEditor
+    label="Rule group (YAML)"
+    {read}
+    {write}
+    remove={group ? (tag) => deleteIf(path(group!), tag) : undefined}
+    removalQuestion="Delete the rule group {group}? Its alerts will be resolved."
+    {versions}
+    ondone={props.onclose}
+  >
+    {#if !group}<Field
+        label="Namespace"
+        name="namespace"
+        bind:value={namespace}
+        required
+        pattern=".*\S.*"
+      />{/if}
+  </YamlEditor>
 </Dialog>

@@ -2,8 +2,8 @@
 <script lang="ts">
   import Pencil from '@lucide/svelte/icons/pencil';
   import Plus from '@lucide/svelte/icons/plus';
-  import type { Rule, RuleGroup } from '#api';
-  import { describeError } from '../api/client';
+  import type { Rule, RuleGroup, RulesResponse } from '#api';
+  import { type ApiResponse, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import Loading from '../components/Loading.svelte';
   import { matchesFilter } from '../components/filter';
@@ -11,7 +11,7 @@
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
-  import { ago, formatDuration, time } from '../time.svelte';
+  import { ago, formatDuration, poll, time } from '../time.svelte';
   import { fetchRuleGroups, type RuleName, selectorOf } from './alerts';
   import BackfillDialog from './BackfillDialog.svelte';
   import RuleEditor from './RuleEditor.svelte';
@@ -21,11 +21,29 @@
   let edited = $state.raw<{ namespace: string; group?: string }>();
   let explained = $state.raw<RuleName>();
   let backfilled = $state.raw<RuleGroup>();
-  let reloadCount = $state(0);
-  const request = $derived.by(() => {
-    void [time.range, reloadCount];
-    return fetchRuleGroups();
+  let response = $state.raw<ApiResponse<RulesResponse>>();
+  let errorMessage = $state('');
+
+  /** A new rule is evaluated within seconds, and the page follows that more closely. */
+  const POLL_INTERVALS_MS = { usual: 30_000, withNewRules: 2000 };
+  const isNew = ({ lastEvaluation }: Rule) => lastEvaluation.startsWith('0001');
+  const hasNewRules = $derived(response?.data.groups.some(({ rules }) => rules.some(isNew)));
+
+  async function refresh(): Promise<void> {
+    try {
+      response = await fetchRuleGroups();
+      errorMessage = '';
+    } catch (error) {
+      errorMessage = `${describeError(error)}${response ? ' The list below is out of date.' : ''}`;
+    }
+  }
+
+  $effect(() => {
+    void time.range;
+    void refresh();
   });
+  $effect(() => poll(refresh, POLL_INTERVALS_MS[hasNewRules ? 'withNewRules' : 'usual']));
+
   /** The namespaces of generated rules, and the pages on which their sources are edited. */
   const GENERATED = new Map([
     ['saturn:slos', 'services'],
@@ -39,9 +57,9 @@
     all.filter((group) => group.rules.some((rule) => isShown(group, rule)));
 </script>
 
-{#await request}
-  <Loading />
-{:then { data, warnings, infos }}
+{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{:else if !response}<Loading />{/if}
+{#if response}
+  {const { data, warnings, infos } = $derived(response)}
   <div class="row">
     <input bind:value={filter} placeholder="Filter" aria-label="Filter the rules" />
     {#if hasScope('rules')}<button onclick={() => (edited = { namespace: 'alerts' })}>
@@ -104,7 +122,8 @@
                     </div>{/if}
                 </td>
                 <td class="mono query">
-                  <a href={link('explore', { q: rule.query })}>{rule.query}</a>{#if rule.lastError}<Notice
+                  {const query = $derived(rule.expr ?? rule.query)}
+                  <a href={link('explore', { q: query })}>{query}</a>{#if rule.lastError}<Notice
                       kind={rule.health === 'err' ? 'bad' : 'warn'}
                     >
                       {rule.lastError}
@@ -112,7 +131,7 @@
                 </td>
                 <td class="number">{formatValue(rule.evaluationTime, 's')}</td>
                 <td class="number">
-                  {rule.lastEvaluation.startsWith('0001') ? 'never' : ago(rule.lastEvaluation)}
+                  {isNew(rule) ? 'not yet' : ago(rule.lastEvaluation)}
                 </td>
                 <td>
                   {#if rule.type === 'alerting'}<button
@@ -140,10 +159,8 @@
       <code>saturnctl rules load FILE</code>.
     </Notice>
   {/each}
-{:catch error}
-  <Notice kind="bad">{describeError(error)}</Notice>
-{/await}
-{#if edited}<RuleEditor {...edited} onclose={() => ((edited = undefined), (reloadCount += 1))} />{/if}
+{/if}
+{#if edited}<RuleEditor {...edited} onclose={() => ((edited = undefined), refresh())} />{/if}
 {#if backfilled}<BackfillDialog group={backfilled} onclose={() => (backfilled = undefined)} />{/if}
 {#if explained}<ExplainDialog rule={explained} onclose={() => (explained = undefined)} />{/if}
 

@@ -2,13 +2,16 @@
 <script lang="ts">
   import type { GettableAlert, GettableSilence, SilenceMatcher } from '#api';
   import { describeError } from '../api/client';
+  import { isConflict } from '../api/conditional';
   import { seriesName, type Labels } from '../charts/series';
+  import { FieldError, inField } from '../components/action.svelte';
   import Dialog from '../components/Dialog.svelte';
-  import Notice from '../components/Notice.svelte';
+  import Field from '../components/Field.svelte';
+  import Form from '../components/Form.svelte';
   import TimeField from '../components/TimeField.svelte';
-  import { localTime, parseDuration, parseTime } from '../time.svelte';
+  import { readDuration } from '../duration';
+  import { localTime, parseTime } from '../time.svelte';
   import { fetchAlerts, fetchSilences, saveSilence } from './alerts';
-  import { isConflict } from './conditional';
   import { formatMatcher, formatMatchers, matchersOf, parseMatchers } from './matchers';
 
   interface Props {
@@ -35,11 +38,10 @@
   let duration = $state('2h');
   let comment = $state(silence?.comment ?? '');
   let previous = $state.raw(silence);
-  let errorMessage = $state('');
   let preview = $state.raw<{ alerts: GettableAlert[] } | { error: string }>();
 
   function readMatchers(): SilenceMatcher[] {
-    if (!labels) return parseMatchers(text);
+    if (!labels) return inField('matchers', () => parseMatchers(text));
     return choices.filter(({ isSelected }) => isSelected).map(({ matcher }) => matcher);
   }
 
@@ -62,45 +64,49 @@
   });
 
   /** A time that the user has not changed keeps its milliseconds. Otherwise the silence would get a new ID. */
-  function readTime(typed: string, original?: string): string {
+  function readTime(field: string, typed: string, original?: string): string {
     if (original && typed === formatTime(original)) return original;
     const seconds = parseTime(typed);
     if (seconds === undefined)
-      throw new Error(`Invalid time "${typed}". Use now, now+2h or 2030-01-31 22:00.`);
+      throw new FieldError(field, `Invalid time "${typed}". Use now, now+2h or 2030-01-31 22:00.`);
     return new Date(seconds * 1000).toISOString();
   }
 
   function readEnd(startsAt: string): string {
-    if (silence) return readTime(end, silence.endsAt);
-    const seconds = parseDuration(duration.trim());
-    if (!seconds) throw new Error(`Invalid duration "${duration}". Use a value such as 30m, 2h or 1d.`);
+    if (silence) return readTime('End', end, silence.endsAt);
+    const seconds = inField('duration', () => readDuration(duration));
     return new Date(Date.parse(startsAt) + seconds * 1000).toISOString();
   }
 
-  async function submit(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
+  async function save(): Promise<void> {
+    const startsAt = readTime('Start', start, silence?.startsAt);
     try {
-      const startsAt = readTime(start, silence?.startsAt);
       await saveSilence({ matchers: readMatchers(), startsAt, endsAt: readEnd(startsAt), comment }, previous);
-      props.onclose();
     } catch (error) {
-      errorMessage = describeError(error);
-      if (isConflict(error)) await adoptStoredVersion().catch(() => {});
+      if (!previous || !isConflict(error)) throw error;
+      const stored = (await fetchSilences()).find(({ id }) => id === silence?.id);
+      if (stored?.updatedAt === previous.updatedAt) throw error;
+      previous = stored;
+      throw new Error(describeConflict(stored), { cause: error });
     }
   }
 
-  async function adoptStoredVersion(): Promise<void> {
-    const stored = (await fetchSilences()).find(({ id }) => id === silence?.id);
-    previous = stored;
+  function describeConflict(stored?: GettableSilence): string {
     const state = stored
       ? `It is ${stored.status.state}, ends at ${formatTime(stored.endsAt)}, and has the comment "${stored.comment}".`
       : 'It no longer exists.';
-    errorMessage = `Someone has changed this silence. ${state} Save again to replace it with your version.`;
+    return `Someone has changed this silence. ${state} Save again to replace it with your version.`;
   }
 </script>
 
 <Dialog title="Silence" onclose={props.onclose}>
-  <form class="stack" onsubmit={submit}>
+  <Form
+    action={silence ? 'Save' : 'Silence'}
+    onsubmit={save}
+    onsaved={props.onclose}
+    canSubmit={!labels || choices.some(({ isSelected }) => isSelected)}
+    createsObject
+  >
     {#if labels}
       <fieldset>
         <legend>Matchers</legend>
@@ -112,27 +118,31 @@
         {/each}
       </fieldset>
     {:else}
-      <label class="field">
-        Matchers
-        <input class="mono" bind:value={text} required placeholder={'env=prod, instance=~"db-.*"'} />
-      </label>
+      <Field
+        label="Matchers"
+        name="matchers"
+        class="mono"
+        bind:value={text}
+        required
+        placeholder={'env=prod, instance=~"db-.*"'}
+      />
     {/if}
     <div class="row times">
       <TimeField label="Start" bind:text={start} />
       {#if silence}<TimeField label="End" bind:text={end} />
-      {:else}<label class="field">
-          Duration <input bind:value={duration} list="durations" required />
-        </label>{/if}
+      {:else}<Field label="Duration" name="duration" bind:value={duration} list="durations" required />{/if}
     </div>
     <datalist id="durations">
       {#each ['30m', '2h', '8h', '1d', '7d'] as value (value)}<option {value}></option>{/each}
     </datalist>
-    <label class="field">
-      Comment <input bind:value={comment} required placeholder="Planned database maintenance" />
-    </label>
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    {#if preview && 'error' in preview}
-      {#if preview.error !== errorMessage}<p class="quiet" role="status">{preview.error}</p>{/if}
+    <Field
+      label="Comment"
+      name="comment"
+      bind:value={comment}
+      required
+      placeholder="Planned database maintenance"
+    />
+    {#if preview && 'error' in preview}<p class="quiet" role="status">{preview.error}</p>
     {:else if preview}
       {const count = $derived(preview.alerts.length)}
       <div>
@@ -147,10 +157,7 @@
         </ul>
       </div>
     {/if}
-    <button class="primary" disabled={labels && choices.every(({ isSelected }) => !isSelected)}>
-      {silence ? 'Save' : 'Silence'}
-    </button>
-  </form>
+  </Form>
 </Dialog>
 
 <style>

@@ -3,6 +3,7 @@
   import Plus from '@lucide/svelte/icons/plus';
   import type { GettableSilence } from '#api';
   import { describeError } from '../api/client';
+  import { Action } from '../components/action.svelte';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
@@ -14,7 +15,7 @@
   import SilenceDialog from './SilenceDialog.svelte';
 
   let reloadCount = $state(0);
-  let errorMessage = $state('');
+  const expiry = new Action();
   let isCreating = $state(false);
   let edited = $state.raw<GettableSilence>();
   const linkedMatchers = $derived(route.query.get('new') ?? undefined);
@@ -28,14 +29,7 @@
     );
   });
 
-  async function expire(id: string): Promise<void> {
-    try {
-      await expireSilence(id);
-      reloadCount += 1;
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-  }
+  const expire = (id: string) => expiry.run(() => expireSilence(id).then(() => (reloadCount += 1)));
 
   function closeDialog(): void {
     isCreating = false;
@@ -47,7 +41,7 @@
   const formatMinute = (time: string) => localTime(Date.parse(time) / 1000).slice(0, 16);
 </script>
 
-{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+{#if expiry.error}<Notice kind="bad">{expiry.error.message}</Notice>{/if}
 {#if hasScope('rules')}<div>
     <button onclick={() => (isCreating = true)}><Plus size={16} /> New silence</button>
   </div>{/if}

@@ -1,7 +1,7 @@
 /** Tests the changes that the receiver forms make to an Alertmanager configuration. */
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { addReceiver, decodeBundle, encodeBundle, removeReceiver } from './config';
+import { addReceiver, decodeBundle, describeReceivers, encodeBundle, removeReceiver } from './config';
 
 const hook = (name: string) => ({ name, webhook_configs: [{ url: 'http://example.com/' }] });
 const EXISTING = `# Paged at night.
@@ -21,7 +21,7 @@ it('makes the first receiver the default one', () => {
     route: { receiver: 'on' },
     receivers: [hook('on')],
   });
-  expect(parse(removeReceiver(text, 'on'))).toMatchObject({
+  expect(parse(removeReceiver(text, 'on').text)).toMatchObject({
     route: { receiver: 'nobody' },
     receivers: [{ name: 'nobody' }],
   });
@@ -37,8 +37,28 @@ it('keeps the routes and comments of an existing configuration', () => {
     former,
   ]);
   expect(text).toMatch(/# Paged at night.*# keep this/s);
-  expect(parse(removeReceiver(removeReceiver(text, 'all'), 'db')).route.routes).toEqual([former]);
-  expect(parse(removeReceiver(EXISTING, 'pager')).route.routes[0].receiver).toBe('nobody');
+  expect(parse(removeReceiver(removeReceiver(text, 'all').text, 'db').text).route.routes).toEqual([former]);
+  expect(removeReceiver(text, 'db').effects).toEqual([]);
+});
+
+it('says who gets the alerts of a removed receiver', () => {
+  const { text, effects } = removeReceiver(EXISTING, 'pager');
+  expect(parse(text).route).toEqual({ receiver: 'mail', routes: [] });
+  expect(effects).toEqual(['The alerts with severity="critical" will go to mail.']);
+  expect(removeReceiver(EXISTING, 'mail').effects).toEqual([
+    'The alerts that no other route takes will go to nobody.',
+  ]);
+});
+
+it('redirects alerts, and lists the routes and addresses of each receiver', () => {
+  const text = addReceiver(JSON.stringify(parse(EXISTING)), hook('db'), ['team="db"'], true);
+  expect(parse(text).route.routes[0]).toEqual({ receiver: 'db', matchers: ['team="db"'] });
+  expect(text.split('\n').length).toBeGreaterThan(10);
+  expect(Object.fromEntries(describeReceivers(text))).toEqual({
+    db: { alerts: ['alerts with team="db"'], destinations: ['http://example.com'] },
+    mail: { alerts: ['alerts that no other route takes'], destinations: ['a@example.com'] },
+    pager: { alerts: ['alerts with severity="critical"'], destinations: [] },
+  });
 });
 
 it('keeps the templates', () => {

@@ -2,7 +2,7 @@
 
 import type { ConfigVersion, ConfigVersions, Receivers, TestResult } from '#api';
 import { get, send } from '../api/client';
-import { type Tagged, writeIf } from './conditional';
+import { type Tagged, writeIf } from '../api/conditional';
 
 export const fetchReceivers = async (): Promise<Receivers> =>
   (await get<Receivers>('api/v1/alerts/receivers')).data;
@@ -32,12 +32,10 @@ export async function checkConfig(
 const CONFIG_PATH = 'am/api/v1/alerts';
 
 /** Returns the configuration. Its text is empty if the tenant has none. */
-export const fetchConfig = async (): Promise<Tagged> => taggedVersion((await fetchConfigVersions())[0]);
-
-export const taggedVersion = (version?: ConfigVersion): Tagged => ({
-  text: version?.text ?? '',
-  tag: version?.etag ?? undefined,
-});
+export async function fetchConfig(): Promise<Tagged> {
+  const [current] = await fetchConfigVersions();
+  return { text: current?.text ?? '', tag: current?.etag ?? undefined };
+}
 
 /** Replaces the configuration with this tag. */
 export const saveConfig = ({ text, tag }: Tagged): Promise<unknown> => writeIf(CONFIG_PATH, tag, text);

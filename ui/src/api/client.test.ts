@@ -6,6 +6,7 @@ vi.mock('../session.svelte', () => ({
   currentTenant: () => 'shop',
   queryScope: () => ({ tenants: 'shop', isGlobal: false }),
   session: {},
+  showsOwnQueries: () => true,
 }));
 vi.mock('../sign-in.svelte', () => ({ checkSession: () => {} }));
 

@@ -1,6 +1,6 @@
 /** HTTP client for the Saturn API. It adds the session's credential and tenant to every request. */
 import type { SearchLine, Success, TraceSpan } from '#api';
-import { apiUrl, currentTenant, queryScope, session } from '../session.svelte';
+import { apiUrl, currentTenant, queryScope, session, showsOwnQueries } from '../session.svelte';
 import { checkSession } from '../sign-in.svelte';
 
 /** Response data with its warnings and trace. */
@@ -50,6 +50,7 @@ const LISTING_PATHS =
 function encodeRead(path: string, parameters: Parameters): URLSearchParams {
   const form = encodeForm(parameters);
   if (GLOBAL_PATHS.test(path) || LISTING_PATHS.test(path)) form.set('partial_response', 'true');
+  if (GLOBAL_PATHS.test(path) && !showsOwnQueries()) form.set('inspect', 'true');
   return form;
 }
 

@@ -1,7 +1,7 @@
 /** PromQL range and instant queries. */
 import type { Series } from '../charts/series';
 import { formatDuration, type TimeRange } from '../time.svelte';
-import { type ApiResponse, post } from './client';
+import { ApiError, type ApiResponse, post } from './client';
 import { INTERVAL_MIN, scrapeInterval } from './scrape-interval';
 
 export interface QueryResult extends ApiResponse<{ resultType: string; result: Series[] }> {
@@ -13,8 +13,13 @@ export interface Matrix extends QueryResult {
   start: number;
   end: number;
   step: number;
+  /** The times of all points. Besides the steps, they may include the end of the time range. */
+  times: number[];
 }
 
+const TIME_VARIABLE = /\$(?:\{(__\w+)\}|(__\w+))/g;
+/** A query that refers to its own range would get another result for a single step. */
+const RANGE_REFERENCE = /\b(start|end|range)\s*\(/i;
 const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14_400, 28_800, 86_400];
 
 /** Returns a round step that yields at most `points` points. */
@@ -46,7 +51,7 @@ export function expandTimeVariables(
     __to: String(Math.round(end * 1000)),
   };
   return query.replace(
-    /\$(?:\{(__\w+)\}|(__\w+))/g,
+    TIME_VARIABLE,
     (text, braced?: string, plain?: string) => values[braced ?? plain ?? ''] ?? text,
   );
 }
@@ -73,30 +78,80 @@ export function expandForRule(query: string): Promise<string> {
   return expandQuery(withoutStep, 60, { start: end - 3600, end });
 }
 
-/** Runs a range query. Steps are aligned to the Unix epoch, so that a refresh hits the results cache. */
-export async function queryRange(
+/** Corrects the position in an error from the expanded query to the one that the user wrote. */
+export function withOriginalPosition(
+  message: string,
+  query: string,
+  expand: (text: string) => string,
+): string {
+  return message.replace(/(\d+):(\d+)(?=: parse error)/, (_, line: string, column: string) => {
+    let shift = 0;
+    for (const { 0: variable, index } of query.split('\n')[Number(line) - 1]?.matchAll(TIME_VARIABLE) ?? []) {
+      const { length } = expand(variable);
+      if (index - shift + length < Number(column)) shift += variable.length - length;
+    }
+    return `${line}:${Number(column) + shift}`;
+  });
+}
+
+/** Calls `send` with the expanded query. */
+async function withExpansion<T>(
+  query: string,
+  step: number,
+  range: TimeRange,
+  send: (expanded: string) => Promise<T>,
+): Promise<T> {
+  const interval = await intervalOf(query, range);
+  const expand = (text: string) => expandTimeVariables(text, step, range, interval);
+  try {
+    return await send(expand(query));
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    throw new ApiError(error.status, withOriginalPosition(error.message, query, expand));
+  }
+}
+
+/** The last moment of a range that can have data. */
+const lastMoment = ({ start, end }: TimeRange) =>
+  Math.floor(Math.min(end * 1000, Math.max(start * 1000, Date.now()))) / 1000;
+
+/**
+ * Runs a range query. Its steps are aligned to the Unix epoch, so that a refresh hits the results cache. A second query
+ * adds the point at the end of the range.
+ */
+export function queryRange(
+  query: string,
+  range: TimeRange,
+  step: number,
+  signal?: AbortSignal,
+): Promise<Matrix> {
+  const start = Math.ceil(range.start / step) * step;
+  const end = Math.floor(range.end / step) * step;
+  const last = lastMoment(range);
+  if (end < start || RANGE_REFERENCE.test(query)) return queryEvenSteps(query, range, step, signal);
+
+  return withExpansion(query, step, range, async (query) => {
+    const [aligned, latest] = await Promise.all([
+      queryAtSteps({ query, start, end, step }, signal),
+      last % step ? queryAtSteps({ query, start: last, end: last, step }, signal) : undefined,
+    ]);
+    return latest ? merge(aligned, latest) : aligned;
+  });
+}
+
+/** Runs a range query whose steps count back from the end of the range, for results whose points are added up. */
+export function queryEvenSteps(
   query: string,
   range: TimeRange,
   step: number,
   signal?: AbortSignal,
   extraParameters = {},
 ): Promise<Matrix> {
-  const start = Math.ceil(range.start / step) * step;
-  const end = Math.max(start, Math.floor(range.end / step) * step);
-  const expanded = await expandQuery(query, step, range);
-  return queryAtSteps({ query: expanded, start, end, step, ...extraParameters }, signal);
-}
-
-/** Runs a range query whose last step is the end of the range, so that it shows what has only just happened. */
-export async function queryRangeToEnd(
-  query: string,
-  range: TimeRange,
-  step: number,
-  signal?: AbortSignal,
-): Promise<Matrix> {
-  const end = Math.floor(range.end);
+  const end = lastMoment(range);
   const start = end - Math.max(0, Math.floor((end - range.start) / step)) * step;
-  return queryAtSteps({ query: await expandQuery(query, step, range), start, end, step }, signal);
+  return withExpansion(query, step, range, (query) =>
+    queryAtSteps({ query, start, end, step, ...extraParameters }, signal),
+  );
 }
 
 async function queryAtSteps(
@@ -105,15 +160,38 @@ async function queryAtSteps(
 ): Promise<Matrix> {
   const { query, start, end, step } = parameters;
   const response = await post<Matrix['data']>('api/v1/query_range', parameters, signal);
-  return { ...response, query, start, end, step };
+  const times = Array.from(
+    { length: Math.round((end - start) / step) + 1 },
+    (_, index) => start + index * step,
+  );
+  return { ...response, query, start, end, step, times };
 }
 
-export async function queryInstant(
-  query: string,
-  range: TimeRange,
-  signal?: AbortSignal,
-): Promise<QueryResult> {
-  const parameters = { query: await expandQuery(query, stepFor(range, 300), range), time: range.end };
-  const response = await post<Matrix['data']>('api/v1/query', parameters, signal);
-  return { ...response, query: parameters.query };
+/** Adds the points of `more` to those of `matrix`. */
+export function merge(matrix: Matrix, more: Matrix): Matrix {
+  const keyOf = ({ metric }: Series) => JSON.stringify(metric);
+  const join = <T extends [number, unknown]>(points: T[] = [], added: T[] = []) =>
+    points.length + added.length ? [...points, ...added].sort(([a], [b]) => a - b) : undefined;
+
+  const all = new Map(matrix.data.result.map((series) => [keyOf(series), series]));
+  for (const series of more.data.result) {
+    const earlier = all.get(keyOf(series));
+    const values = join(earlier?.values, series.values);
+    all.set(keyOf(series), { ...series, values, histograms: join(earlier?.histograms, series.histograms) });
+  }
+
+  return {
+    ...matrix,
+    data: { ...matrix.data, result: [...all.values()] },
+    times: [...matrix.times, ...more.times].sort((a, b) => a - b),
+    warnings: [...new Set([...matrix.warnings, ...more.warnings])],
+    isIncomplete: matrix.isIncomplete || more.isIncomplete,
+  };
+}
+
+export function queryInstant(query: string, range: TimeRange, signal?: AbortSignal): Promise<QueryResult> {
+  return withExpansion(query, stepFor(range, 300), range, async (query) => {
+    const response = await post<Matrix['data']>('api/v1/query', { query, time: lastMoment(range) }, signal);
+    return { ...response, query };
+  });
 }

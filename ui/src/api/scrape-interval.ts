@@ -32,7 +32,7 @@ const openBatches = new Map<string, Batch>();
 async function evaluate(query: string, scope: string, range: TimeRange, limit?: number): Promise<Series[]> {
   if (scope !== scopeOf(range)) throw new Error('another tenant was selected');
 
-  const parameters = { query, time: range.end, limit, timeout: PROBE_TIMEOUT };
+  const parameters = { query, time: range.end, limit, timeout: PROBE_TIMEOUT, inspect: 'true' };
   return (await post<{ result: Series[] }>('api/v1/query', parameters)).data.result;
 }
 

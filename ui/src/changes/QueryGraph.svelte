@@ -1,7 +1,7 @@
 <!-- Graph of a few named queries. -->
 <script lang="ts">
   import { describeError } from '../api/client';
-  import { queryRangeToEnd, stepFor } from '../api/query';
+  import { queryRange, stepFor } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import type { SeriesStyle } from '../charts/options';
   import type { Annotation } from '../charts/overlays';
@@ -57,7 +57,7 @@
   async function load(lines: Line[], range: TimeRange, signal: AbortSignal): Promise<Result> {
     const step = stepFor(range, POINTS);
     const loaded = await Promise.all(
-      lines.map(async (line) => ({ line, response: await queryRangeToEnd(line.query, range, step, signal) })),
+      lines.map(async (line) => ({ line, response: await queryRange(line.query, range, step, signal) })),
     );
 
     const merged: Result = {
@@ -75,7 +75,7 @@
       const labels = shown.map(({ metric }) => metric);
       const names =
         shown.length === 1 ? [line.name] : shortNames(labels, '').map((name) => `${line.name} ${name}`);
-      const { times, columns } = toColumns(shown, response.start, response.end, step, names);
+      const { times, columns } = toColumns(shown, response.times, names);
 
       merged.data = { times, columns: [...merged.data.columns, ...columns] };
       merged.styles.push(...columns.map(() => ({ dash: line.isDashed ? [8, 6] : [] })));

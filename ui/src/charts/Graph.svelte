@@ -163,7 +163,12 @@
       </Tooltip>
     {/if}
   </div>
-  {#if exemplars && area}<Exemplars {exemplars} {area} />{/if}
+  {#if exemplars && area}<Exemplars
+      {exemplars}
+      {area}
+      onpress={(event) =>
+        container.querySelector('.u-over')?.dispatchEvent(new MouseEvent(event.type, event))}
+    />{/if}
   {#if legend.kind !== 'none'}
     <div class="legend" style:width={isBeside && legend.width ? `${legend.width}px` : undefined}>
       <Legend {data} {options} {legend} {isBeside} {selected} onselect={selectSeries} />

@@ -25,8 +25,10 @@
       const start = times[index] ?? 0;
       const last = spans.at(-1);
       if (!current) return;
-      if (last && last.text === current.text && last.end >= start - step / 2) last.end = start + step;
-      else spans.push({ start, end: start + step, ...current });
+      const end = Math.min(start + step, times[index + 1] ?? Infinity);
+      if (last && last.text === current.text && last.end >= start - step / 2) last.end = end;
+      // A state that has begun at the end of the range must still be visible.
+      else spans.push({ start: index === times.length - 1 ? start - step / 2 : start, end, ...current });
     });
     return spans;
   }

@@ -73,7 +73,7 @@ it('preserves gaps and omits common labels from series names', () => {
     'x',
   );
   expect(names).toEqual(['{code="200"}', '{code="500"}']);
-  const { times, columns } = toColumns(series, 10, 30, 10, names);
+  const { times, columns } = toColumns(series, [10, 20, 30], names);
   expect([times, columns[0]?.values]).toEqual([
     [10, 20, 30],
     [1, null, NaN],

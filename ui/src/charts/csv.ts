@@ -4,7 +4,7 @@ import type { Columns } from './series';
 export type CsvCell = string | number | null | undefined;
 
 function formatCell(cell: CsvCell): string {
-  if (Number.isFinite(cell)) return String(cell);
+  if (typeof cell === 'number') return String(cell);
 
   // Spreadsheets run text with these first characters as a formula, unless an apostrophe precedes it.
   const text = String(cell ?? '');

@@ -47,20 +47,20 @@ export function shortNames(all: Labels[], fallback: string): string[] {
   );
 }
 
-/** Aligns the values of all series to one grid of steps. */
-export function toColumns(
-  series: Series[],
-  start: number,
-  end: number,
-  step: number,
-  names: string[],
-): Columns {
-  const count = Math.floor((end - start) / step + 1e-6) + 1;
-  const times = Array.from({ length: count }, (_, index) => start + index * step);
-  const stepOf = (time: number) => Math.round((time - start) / step);
+/** Returns a function that finds the index of a point's time. The API rounds times to milliseconds. */
+function stepFinder(times: number[]): (time: number) => number {
+  const steps = new Map(times.map((time, step) => [Math.round(time * 1000), step]));
+  const nearest = (time: number) => times.findLastIndex((other, step) => !step || other - time < 0.002);
+  return (time) => steps.get(Math.round(time * 1000)) ?? nearest(time);
+}
+
+/** Aligns the values of all series to the times of their query. */
+export function toColumns(series: Series[], times: number[], names: string[]): Columns {
+  const count = times.length;
+  const stepOf = stepFinder(times);
   const columns = series.map(({ metric, values = [] }, index) => {
     // An array that has held `null` allocates each of its numbers, so only columns with gaps start with it.
-    const isComplete = values.length === count && values.every((point, at) => stepOf(point[0]) === at);
+    const isComplete = values.length === count;
     const column = isComplete
       ? values.map((point) => parseValue(point[1]))
       : new Array<number | null>(count).fill(null);
@@ -117,17 +117,11 @@ export function heatmapFromBuckets({ times, columns }: Columns): HeatmapData {
 }
 
 /** Builds a heatmap from native histograms. Adjacent buckets are merged to give at most 40 rows. */
-export function heatmapFromHistograms(
-  series: Series[],
-  start: number,
-  end: number,
-  step: number,
-): HeatmapData {
-  const count = Math.floor((end - start) / step + 1e-6) + 1;
-  const times = Array.from({ length: count }, (_, index) => start + index * step);
+export function heatmapFromHistograms(series: Series[], times: number[]): HeatmapData {
+  const stepOf = stepFinder(times);
   const cells = new Map<number, (number | null)[]>();
   for (const [time, { buckets = [] }] of series.flatMap(({ histograms = [] }) => histograms)) {
-    const at = Math.round((time - start) / step);
+    const at = stepOf(time);
     for (const [, , upper, number] of buckets) {
       const bound = parseValue(upper);
       const row = cells.get(bound) ?? times.map(() => null);

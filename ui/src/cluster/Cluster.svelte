@@ -104,7 +104,7 @@
           </div>
           <div>
             <dt>Leader</dt>
-            <dd>{ring.leader ?? '–'}</dd>
+            <dd>{ring.leader ?? 'none'}</dd>
           </div>
           <div>
             <dt>Version</dt>

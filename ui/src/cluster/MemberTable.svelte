@@ -7,7 +7,7 @@
   import { session } from '../session.svelte';
   import { ago } from '../time.svelte';
   import PlanDialog from './PlanDialog.svelte';
-  import { filterMembers } from './members';
+  import { filterMembers, membershipOf } from './members';
 
   let { ring, onchange }: { ring: RingReport; onchange: () => void } = $props();
 
@@ -83,7 +83,7 @@
             <span class="tag {STATE_CLASSES[member.state] ?? ''}">{member.state}</span>
             {#if member.since}<span class="quiet">{ago(member.since)}</span>{/if}
           </td>
-          <td>{member.standing}</td>
+          <td>{membershipOf(member)}</td>
           <td class="number">
             {member.shardsOwned}{#if member.shardsComing || member.shardsLeaving}<span class="quiet">
                 (+{member.shardsComing} −{member.shardsLeaving})
@@ -102,7 +102,7 @@
                     </button>
                   {:else}
                     <button class="item" onclick={() => (close(), openPlan('undrain', member))}>
-                      Undrain: stop draining …
+                      Undrain: give it shards again …
                     </button>
                   {/if}
                   {#each candidates as candidate (candidate.id)}

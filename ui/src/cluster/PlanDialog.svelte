@@ -4,6 +4,7 @@
   import { get, post, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import Dialog from '../components/Dialog.svelte';
+  import Form from '../components/Form.svelte';
   import Notice from '../components/Notice.svelte';
   import { formatDuration } from '../time.svelte';
 
@@ -15,20 +16,16 @@
   }
   let { action, title, parameters, onclose }: Props = $props();
 
-  let errorMessage = $state('');
   let isForced = $state(false);
-  let isBusy = $state(false);
   const plan = $derived(get<PlanReport>('api/v1/status/ring/plan', { action, ...parameters }));
 
-  async function apply(): Promise<void> {
-    isBusy = true;
-    try {
-      await post(`api/v1/admin/ring/${action}`, { ...parameters, force: isForced ? 'true' : undefined });
-      onclose();
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-    isBusy = false;
+  const apply = () =>
+    post(`api/v1/admin/ring/${action}`, { ...parameters, force: isForced ? 'true' : undefined });
+
+  /** The server counts only the data on disk, and the time that the rate limit takes. */
+  function describeSize({ bytes, seconds }: PlanReport): string {
+    const size = bytes < 2 ** 20 ? 'less than 1 MiB' : `about ${formatValue(bytes, 'bytes')}`;
+    return seconds && seconds >= 1 ? `${size}, in at least ${formatDuration(seconds)}` : size;
   }
 
   /** Returns the number of replicas that each node receives. */
@@ -40,16 +37,19 @@
 </script>
 
 <Dialog {title} {onclose}>
-  <div class="stack">
-    {#await plan}
-      <p class="quiet">Planning …</p>
-    {:then { data }}
+  {#await plan}
+    <p class="quiet">Planning …</p>
+  {:then { data }}
+    <Form
+      action={title}
+      onsubmit={apply}
+      onsaved={onclose}
+      canSubmit={!data.losses.length || isForced}
+      isChanged={false}
+    >
       {#if data.moves.length}
         <p>
-          <b>{data.moves.length}</b> shard replicas will move, about {formatValue(
-            data.bytes,
-            'bytes',
-          )}{data.seconds === null ? '' : `, in about ${formatDuration(data.seconds)}`}. Reads and writes
+          <b>{data.moves.length}</b> shard replicas will move, with {describeSize(data)}. Reads and writes
           continue during the move.
         </p>
         <ul>
@@ -61,15 +61,8 @@
       {#if data.losses.length}<label class="row">
           <input type="checkbox" bind:checked={isForced} /> Proceed anyway
         </label>{/if}
-      {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-      <div class="row">
-        <button class="primary" disabled={isBusy || (data.losses.length > 0 && !isForced)} onclick={apply}>
-          {title}
-        </button>
-        <button onclick={onclose}>Cancel</button>
-      </div>
-    {:catch error}
-      <Notice kind="bad">{describeError(error)}</Notice>
-    {/await}
-  </div>
+    </Form>
+  {:catch error}
+    <Notice kind="bad">{describeError(error)}</Notice>
+  {/await}
 </Dialog>

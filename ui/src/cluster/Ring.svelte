@@ -69,7 +69,8 @@
   {/each}
   <text class="large" x={SIZE / 2} y={SIZE / 2 + 2} text-anchor="middle">{ring.shards}</text>
   <text class="quiet" x={SIZE / 2} y={SIZE / 2 + 20} text-anchor="middle">
-    shards, {ring.replicationFactor} replicas
+    shards, {ring.replicationFactor}
+    {ring.replicationFactor === 1 ? 'replica' : 'replicas'}
   </text>
 </svg>
 

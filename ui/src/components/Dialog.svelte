@@ -1,26 +1,44 @@
-<!-- Modal dialog. The browser traps the focus in it and closes it on Escape. -->
+<!-- Modal dialog. It asks before it closes over the unsaved input of its forms. -->
 <script lang="ts">
   import X from '@lucide/svelte/icons/x';
   import type { Snippet } from 'svelte';
   import { confirmDiscard, guardChanges } from '../unsaved';
+  import { setDialog } from './contexts';
 
   interface Props {
     title: string;
     onclose: () => void;
     isWide?: boolean;
-    /** Whether closing the dialog would discard changes. */
+    /** Whether closing the dialog would lose something besides the input of its forms. */
     isChanged?: boolean;
+    /** Replaces the usual question before such a loss. */
+    question?: string;
     children: Snippet;
   }
-  let { title, onclose, isWide = false, isChanged = false, children }: Props = $props();
+  let { title, onclose, isWide = false, isChanged = false, question, children }: Props = $props();
 
   let dialog: HTMLDialogElement;
+  let isPressedOutside = false;
   const id = $props.id();
+  const { guards } = setDialog({ guards: new Set(), requestClose });
 
   $effect(() => dialog.showModal());
   $effect(() => guardChanges(() => isChanged));
 
-  const mayClose = () => !isChanged || confirmDiscard();
+  function requestClose(): void {
+    const wouldLose = isChanged || [...guards].some((hasInput) => hasInput());
+    if (!wouldLose || confirmDiscard(isChanged ? question : undefined)) dialog.close();
+  }
+
+  /** A browser does not let a page prevent the `cancel` of a second Escape. */
+  function handleKeydown(event: KeyboardEvent): void {
+    if (event.key !== 'Escape' || event.defaultPrevented || event.isComposing) return;
+    event.preventDefault();
+    requestClose();
+  }
+
+  /** A text selection that ends on the backdrop is a click on it too. */
+  const handleClick = ({ target }: MouseEvent) => target === dialog && isPressedOutside && requestClose();
 </script>
 
 <dialog
@@ -28,13 +46,15 @@
   class={{ wide: isWide }}
   aria-labelledby={id}
   {onclose}
-  onclick={(event) => event.target === dialog && mayClose() && dialog.close()}
-  oncancel={(event) => mayClose() || event.preventDefault()}
+  onkeydown={handleKeydown}
+  onpointerdown={({ target }) => (isPressedOutside = target === dialog)}
+  onclick={handleClick}
+  oncancel={(event) => event.cancelable && (event.preventDefault(), requestClose())}
 >
   <div class="inside">
     <header>
       <h2 {id}>{title}</h2>
-      <button class="plain icon" aria-label="Close" onclick={() => mayClose() && dialog.close()}>
+      <button type="button" class="plain icon" aria-label="Close" onclick={requestClose}>
         <X size={17} />
       </button>
     </header>

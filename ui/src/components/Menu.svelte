@@ -36,6 +36,8 @@
   bind:this={root}
   onkeydown={(event) => {
     if (event.key !== 'Escape' || !isOpen) return;
+    // A dialog around the menu stays open.
+    event.preventDefault();
     event.stopPropagation();
     close();
   }}

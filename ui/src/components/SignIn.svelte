@@ -3,38 +3,39 @@
   dialog for switching accounts.
 -->
 <script lang="ts">
-  import { describeError } from '../api/client';
   import { session } from '../session.svelte';
   import { access, signIn, singleSignOnUrl } from '../sign-in.svelte';
   import { hasChanges } from '../unsaved';
+  import { FieldError } from './action.svelte';
   import Dialog from './Dialog.svelte';
+  import Field from './Field.svelte';
+  import Form from './Form.svelte';
   import Notice from './Notice.svelte';
 
   let { onclose }: { onclose?: () => void } = $props();
 
   let name = $state('');
   let secret = $state('');
-  let errorMessage = $state('');
 
-  async function submit(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
+  async function submit(): Promise<void> {
     // A password manager may fill in a name beside an API key.
     const isKey = !name || /^saturn_[0-9a-z]{8}_/i.test(secret.trim());
+    if (isKey && /[^!-~]/.test(secret.trim()))
+      throw new FieldError('password', 'This is not a whole API key. Copy it again, without spaces or "…".');
+
     // Encode as UTF-8 first, because `btoa` accepts only bytes and names may contain any character.
     const bytes = String.fromCharCode(...new TextEncoder().encode(`${name}:${secret}`));
     const credential = isKey ? `Bearer ${secret.trim()}` : `Basic ${btoa(bytes)}`;
-    try {
-      if (await signIn(credential)) onclose?.();
-      else if (isKey) errorMessage = 'Invalid API key. It may have expired or been revoked.';
-      else errorMessage = 'Invalid username or password.';
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
+    if (await signIn(credential)) return onclose?.();
+    const text = isKey
+      ? 'Invalid API key. It may have expired or been revoked.'
+      : 'Invalid username or password.';
+    throw new FieldError('password', text);
   }
 </script>
 
 {#snippet form()}
-  <form class="stack" onsubmit={submit}>
+  <Form action="Sign in" onsubmit={submit} isChanged={false}>
     {#if access.hasEnded}<Notice kind="warn">Your session has ended. Sign in again to continue.</Notice>{/if}
     {#if session.caller?.canSignIn}
       <!-- Leaving the page would discard unsaved changes. -->
@@ -42,21 +43,26 @@
         Sign in with SSO
       </a>
     {/if}
-    <label class="field">
-      Username (leave empty for an API key)
-      <input bind:value={name} autocomplete="username" autocapitalize="off" />
-    </label>
-    <label class="field">
-      API key or password
-      <input type="password" bind:value={secret} required autocomplete="current-password" />
-    </label>
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    <button class="primary">Sign in</button>
+    <Field
+      label="Username (leave empty for an API key)"
+      name="username"
+      bind:value={name}
+      autocomplete="username"
+      autocapitalize="off"
+    />
+    <Field
+      label="API key or password"
+      name="password"
+      type="password"
+      bind:value={secret}
+      required
+      autocomplete="current-password"
+    />
     <p class="quiet">
       Administrators create API keys with <code>saturnctl key create</code> or on the API keys page. Your credentials
       are kept until you sign out or close the browser.
     </p>
-  </form>
+  </Form>
 {/snippet}
 
 {#if onclose}

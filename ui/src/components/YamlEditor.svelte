@@ -1,65 +1,152 @@
-<!-- Form that loads, edits and saves a YAML document. -->
+<!-- Form that edits a YAML document. It never overwrites a version that the user has not seen. -->
 <script lang="ts">
   import type { Snippet } from 'svelte';
+  import type { ConfigVersion } from '#api';
   import { describeError } from '../api/client';
+  import { isConflict, type Tagged } from '../api/conditional';
+  import { localTime } from '../time.svelte';
+  import { confirmDiscard } from '../unsaved';
+  import type { Action } from './action.svelte';
+  import Form from './Form.svelte';
   import Loading from './Loading.svelte';
   import Notice from './Notice.svelte';
+  import ScrollArea from './ScrollArea.svelte';
 
   interface Props {
     label: string;
-    load: () => Promise<string>;
-    /** Without it, the document is read-only. */
-    save?: (text: string) => Promise<unknown>;
+    read: () => Promise<Tagged>;
+    /** Replaces the document with this tag. Returns false if the user has decided not to. */
+    write: (text: string, tag?: string) => Promise<unknown>;
+    /** Deletes the document with this tag. */
+    remove?: (tag?: string) => Promise<unknown>;
+    /** The question before that. */
+    removalQuestion?: string;
+    /** Called when the document is saved or deleted. */
+    ondone?: () => void;
+    text?: string;
     placeholder?: string;
-    /** Called when the text starts or stops differing from the stored one. */
-    onchange: (isChanged: boolean) => void;
-    onsaved?: () => void;
-    /** More buttons. `run` shows the error of a failed action. */
-    actions?: Snippet<[run: (action: () => Promise<void>) => Promise<void>]>;
+    /** The current version comes first. */
+    versions?: ConfigVersion[];
+    canSubmit?: boolean;
+    createsObject?: boolean;
+    /** Further fields. */
+    children?: Snippet;
+    /** Replaces the text area. */
+    editor?: Snippet;
   }
-  let { label, load, save, placeholder, onchange, onsaved, actions }: Props = $props();
+  let {
+    label,
+    read,
+    write,
+    remove,
+    removalQuestion,
+    ondone,
+    text = $bindable(''),
+    placeholder,
+    versions = [],
+    canSubmit,
+    createsObject,
+    children,
+    editor,
+  }: Props = $props();
 
-  let text = $state('');
-  let stored = $state<string>();
+  /** The text that was last loaded or saved. */
+  let storedText = $state('');
   let isSaved = $state(false);
-  let errorMessage = $state('');
-  const isChanged = $derived(stored !== undefined && text !== stored);
-  $effect(() => onchange(isChanged));
+  /** The version that someone else has stored in the meantime. */
+  let conflicting = $state.raw<Tagged>();
+  let overwrites = $state(false);
+  // svelte-ignore state_referenced_locally (the editor keeps the document that it was opened with)
+  let basis = read();
+  const loading = basis.then((loaded) => (text = storedText = loaded.text));
 
-  async function run(action: () => Promise<void>): Promise<void> {
-    try {
-      await action();
-      errorMessage = '';
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-  }
-  void run(async () => {
-    text = stored = await load();
-  });
-
-  async function store(): Promise<void> {
+  async function save(): Promise<boolean> {
     const sent = text;
-    await save?.(sent);
-    [stored, isSaved] = [sent, true];
-    onsaved?.();
+    const { tag } = overwrites && conflicting ? conflicting : await basis;
+    overwrites = false;
+    try {
+      if ((await write(sent, tag)) === false) return false;
+    } catch (error) {
+      const stored = isConflict(error) ? await read() : undefined;
+      if (!stored || stored.tag === tag) throw error;
+      conflicting = stored;
+      return false;
+    }
+
+    storedText = sent;
+    isSaved = true;
+    conflicting = undefined;
+    // Without the new tag, the next save finds a conflict and shows the stored version.
+    basis = read().catch(() => ({ text: sent, tag }));
+    return true;
+  }
+
+  async function askToRemove(run: Action['run']): Promise<void> {
+    if (!confirm(removalQuestion) || !(await run(async () => remove?.((await basis).tag)))) return;
+    storedText = text;
+    ondone?.();
+  }
+
+  function showVersion(select: HTMLSelectElement): void {
+    const isTyped = text !== storedText && !versions.some((version) => version.text === text);
+    if (!isTyped || confirmDiscard()) text = versions[select.selectedIndex]?.text ?? text;
   }
 </script>
 
-<div class="stack">
-  {#if stored !== undefined}
-    <label class="field">
-      {label}
-      <textarea class="mono" rows="18" spellcheck="false" readonly={!save} {placeholder} bind:value={text}
-      ></textarea>
-    </label>
-  {:else if !errorMessage}<Loading />{/if}
-  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-  {#if save && stored !== undefined}
-    <div class="row">
-      <button class="primary" onclick={() => run(store)}>Save</button>
-      {@render actions?.(run)}
-      <span class="quiet" role="status">{isSaved && !isChanged ? 'Saved' : ''}</span>
-    </div>
-  {/if}
-</div>
+{#await loading}
+  <Loading />
+{:then}
+  <Form
+    action="Save"
+    onsubmit={save}
+    onsaved={ondone}
+    isChanged={text !== storedText}
+    {canSubmit}
+    {createsObject}
+  >
+    {@render children?.()}
+    {#if editor}{@render editor()}
+    {:else}
+      <label class="field">
+        {label}
+        <textarea class="mono" rows="18" spellcheck="false" {placeholder} bind:value={text}></textarea>
+      </label>
+    {/if}
+    {#if conflicting}
+      <Notice kind="bad">
+        Nothing was saved: someone else has {conflicting.text ? 'stored the version below' : 'deleted this'}.
+        Your draft is kept.
+      </Notice>
+      {#if conflicting.text}
+        <ScrollArea label="Stored version" isCard><pre>{conflicting.text}</pre></ScrollArea>
+      {/if}
+      <label class="row">
+        <input type="checkbox" bind:checked={overwrites} /> Overwrite this version when saving
+      </label>
+    {/if}
+    {#snippet buttons(run)}
+      {#if remove}<button type="button" class="danger" onclick={() => askToRemove(run)}>Delete</button>{/if}
+      {#if versions.length > 1}
+        <label class="row">
+          Version
+          <select onchange={({ currentTarget }) => showVersion(currentTarget)}>
+            {#each versions as { version, time, by, text } (version)}
+              <option disabled={text === null}>
+                {localTime(Date.parse(time) / 1000)} by {by}{text === null ? ', deleted' : ''}
+              </option>
+            {/each}
+          </select>
+        </label>
+      {/if}
+      <span class="quiet" role="status">{isSaved && text === storedText ? 'Saved' : ''}</span>
+    {/snippet}
+  </Form>
+{:catch error}
+  <Notice kind="bad">{describeError(error)}</Notice>
+{/await}
+
+<style>
+  pre {
+    padding: 8px 10px;
+  }
+</style>

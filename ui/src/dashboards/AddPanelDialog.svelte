@@ -3,6 +3,8 @@
   import type { DashboardSummary } from '#api';
   import { describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
+  import Field from '../components/Field.svelte';
+  import Form from '../components/Form.svelte';
   import Notice from '../components/Notice.svelte';
   import { navigate } from '../router.svelte';
   import { time } from '../time.svelte';
@@ -23,24 +25,22 @@
     (error) => (errorMessage = describeError(error)),
   );
 
-  async function submit(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
-    try {
-      const { dashboard, version } = target
-        ? await fetchDashboard(target)
-        : { dashboard: newDashboard(newTitle), version: 0 };
-      const panels = nestCollapsedRows(withPanel(expandRows(asList(dashboard.panels)), { ...panel, title }));
-      const { uid } = await saveDashboard({ ...dashboard, panels }, version);
-      navigate(`dashboards/${encodeURIComponent(uid)}`, { from: time.from, to: time.to });
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
+  let uid = '';
+
+  async function add(): Promise<void> {
+    const { dashboard, version } = target
+      ? await fetchDashboard(target)
+      : { dashboard: newDashboard(newTitle.trim()), version: 0 };
+    const panels = nestCollapsedRows(withPanel(expandRows(asList(dashboard.panels)), { ...panel, title }));
+    ({ uid } = await saveDashboard({ ...dashboard, panels }, version));
   }
+
+  const open = () => navigate(`dashboards/${encodeURIComponent(uid)}`, { from: time.from, to: time.to });
 </script>
 
 <Dialog title="Add to dashboard" {onclose}>
-  <form class="stack" onsubmit={submit}>
-    <label class="field">Panel title <input bind:value={title} required /></label>
+  <Form action="Add and open" onsubmit={add} onsaved={open} createsObject>
+    <Field label="Panel title" name="panel" bind:value={title} required />
     <label class="field">
       Dashboard
       <select bind:value={target}>
@@ -50,10 +50,13 @@
           </option>{/each}
       </select>
     </label>
-    {#if !target}<label class="field">
-        Title of the new dashboard <input bind:value={newTitle} required />
-      </label>{/if}
+    {#if !target}<Field
+        label="Title of the new dashboard"
+        name="title"
+        bind:value={newTitle}
+        required
+        pattern=".*\S.*"
+      />{/if}
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    <button class="primary">Add and open</button>
-  </form>
+  </Form>
 </Dialog>

@@ -14,7 +14,7 @@
 
 <Notice kind="bad">
   <div class="stack">
-    <div>{@render children()} If you overwrite it, that version stays in the history.</div>
+    <div>{@render children()} If you overwrite it, the history keeps all versions.</div>
     <div class="row">
       <button onclick={oncopy}>Save as a copy</button>
       <button onclick={onoverwrite}>Overwrite</button>

@@ -7,8 +7,9 @@
   import Undo from '@lucide/svelte/icons/undo-2';
   import { untrack } from 'svelte';
   import type { DashboardVersion } from '#api';
-  import { ApiError, describeError } from '../api/client';
+  import { ApiError } from '../api/client';
   import type { Annotation } from '../charts/overlays';
+  import { Action } from '../components/action.svelte';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import TimePicker from '../components/TimePicker.svelte';
@@ -28,6 +29,7 @@
   import {
     conflictOf,
     fetchDashboard,
+    newDashboard,
     saveCopy,
     saveDashboard,
     fetchVersions,
@@ -36,7 +38,7 @@
   import { Draft } from './model/draft.svelte';
   import { asList, type DashboardJson, type PanelJson } from './model/grafana';
   import { withPanel } from './model/layout';
-  import { parametersOfDefaults, resolveVariables } from './model/selection';
+  import { parametersOfDefaults, resolveVariables, withSelection } from './model/selection';
   import { listsAll, type Variable, type VariableValues } from './model/variables';
   import VariableBar from './VariableBar.svelte';
   import VariableNotices from './VariableNotices.svelte';
@@ -56,7 +58,10 @@
   /** The panel or row in the editor. A new one has no id. */
   let edited = $state.raw<PanelJson>();
   let hasSettingsOpen = $state(false);
-  let errorMessage = $state('');
+  /** The earlier version with which the draft began. */
+  let restored = $state.raw<DashboardVersion>();
+  const action = new Action();
+  const attempt = action.run;
 
   const dashboard = $derived(draft?.dashboard ?? saved?.dashboard);
   const panels = $derived(asList(dashboard?.panels));
@@ -64,15 +69,6 @@
   const zoomedId = $derived(isEditing ? null : route.query.get('viewPanel'));
 
   $effect(() => guardChanges(() => draft?.isChanged ?? false));
-
-  async function attempt(action: () => Promise<unknown>): Promise<void> {
-    try {
-      await action();
-      errorMessage = '';
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-  }
 
   async function fetchUnlessDeleted(): Promise<StoredDashboard | undefined> {
     try {
@@ -85,6 +81,9 @@
   }
 
   void attempt(async () => {
+    // A new dashboard is stored only when it is saved.
+    if (route.query.get('edit') === 'new') return (draft = new Draft(newDashboard('New dashboard')));
+
     const opened = await fetchUnlessDeleted();
     if (!opened) return;
 
@@ -157,7 +156,15 @@
   function stopEditing(): void {
     draft = undefined;
     conflict = undefined;
+    restored = undefined;
+    action.error = undefined;
     updateQuery({ edit: undefined });
+  }
+
+  function cancel(): void {
+    if (!mayLeave()) return;
+    stopEditing();
+    if (!saved && !deletedVersions) navigate('dashboards');
   }
 
   function applyPanel(panel: PanelJson): void {
@@ -179,16 +186,28 @@
   }
 
   async function save(basedOn = saved?.version ?? 0): Promise<void> {
+    if (!draft) return;
+    const { dashboard: sent, json } = draft;
+    const title = json.title?.trim();
+    if (!title) throw new Error('Enter a title for the dashboard.');
+
+    const templating = json.templating && {
+      ...json.templating,
+      list: withSelection(asList(variables), values),
+    };
     try {
-      await saveDashboard({ ...draft?.json, uid }, basedOn);
+      await saveDashboard({ ...json, uid, title, templating }, basedOn);
     } catch (error) {
       conflict = await conflictOf(error, uid, basedOn);
       return;
     }
 
     saved = await fetchDashboard(uid);
-    deletedVersions = undefined;
-    stopEditing();
+    deletedVersions = conflict = restored = undefined;
+    updateQuery({ edit: undefined });
+    // The user may have gone on editing in the meantime.
+    draft?.markSaved(sent);
+    if (!draft?.isChanged && !edited && !hasSettingsOpen) stopEditing();
   }
 
   async function duplicate(): Promise<void> {
@@ -197,8 +216,11 @@
     navigate(`dashboards/${copy.uid}`);
   }
 
-  const restore = (version: number) =>
-    attempt(async () => (draft = new Draft((await fetchDashboard(uid, version)).dashboard, true)));
+  const restore = (earlier: DashboardVersion) =>
+    attempt(async () => {
+      draft = new Draft((await fetchDashboard(uid, earlier.version)).dashboard, true);
+      restored = earlier;
+    });
 
   function handleKeydown(event: KeyboardEvent): void {
     // Text fields have their own history.
@@ -225,7 +247,7 @@
         />
       </h1>
     {:else}<h1 title={dashboard?.description}>
-        {dashboard?.title ?? (deletedVersions ? 'Deleted dashboard' : '')}
+        {dashboard ? dashboard.title?.trim() || uid : deletedVersions ? 'Deleted dashboard' : ''}
       </h1>{/if}
     <div class="row">
       {#if !deletedVersions || draft}<TimePicker />{/if}
@@ -255,8 +277,8 @@
         <button onclick={() => (hasSettingsOpen = true)}>
           <Settings size={15} /> Settings and variables
         </button>
-        <button class="primary" onclick={() => attempt(save)}>Save</button>
-        <button onclick={() => mayLeave() && stopEditing()}>Cancel</button>
+        <button class="primary" aria-disabled={action.isRunning} onclick={() => attempt(save)}>Save</button>
+        <button onclick={cancel}>Cancel</button>
       {:else if saved}
         {const stored = $derived(saved.dashboard)}
         {#if hasScope('rules')}<button onclick={() => (draft = new Draft(stored))}>
@@ -266,13 +288,18 @@
       {/if}
     </div>
   </div>
-  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+  {#if action.error}<Notice kind="bad">{action.error.message}</Notice>{/if}
+  {#if restored}
+    <Notice kind="warn">
+      This is the old version that {restored.by} saved at {localTime(Date.parse(restored.time) / 1000)}.
+      {hasScope('rules') ? 'Save makes it the current one.' : ''}
+    </Notice>
+  {/if}
   {#if conflict}
-    {const { version, time, by } = $derived(conflict)}
+    {const { version, time, by, isDeleted } = $derived(conflict)}
     <Conflict oncopy={() => attempt(duplicate)} onoverwrite={() => attempt(() => save(version))}>
-      Your changes are not saved yet, because {by} saved another version at {localTime(
-        Date.parse(time) / 1000,
-      )}.
+      Your changes are not saved yet, because {by}
+      {isDeleted ? 'deleted the dashboard' : 'saved another version'} at {localTime(Date.parse(time) / 1000)}.
     </Conflict>
   {/if}
   {#if isEditing}<p class="quiet">
@@ -297,7 +324,7 @@
         onchange={(panels) => draft?.change({ panels })}
         onedit={(panel) => (edited = panel)}
       />{/if}
-  {:else if !errorMessage}<Loading />{/if}
+  {:else if !action.error}<Loading />{/if}
 </div>
 
 {#if edited && values}

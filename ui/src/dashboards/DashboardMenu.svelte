@@ -2,6 +2,7 @@
 <script lang="ts">
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
   import type { DashboardVersion } from '#api';
+  import type { Action } from '../components/action.svelte';
   import Menu from '../components/Menu.svelte';
   import { download } from '../explore/share';
   import { navigate } from '../router.svelte';
@@ -13,9 +14,9 @@
     uid: string;
     saved: StoredDashboard;
     /** Runs an action, and shows its error. */
-    attempt: (action: () => Promise<unknown>) => Promise<void>;
+    attempt: Action['run'];
     onduplicate: () => void;
-    onrestore: (version: number) => void;
+    onrestore: (version: DashboardVersion) => void;
   }
   let { uid, saved, attempt, onduplicate, onrestore }: Props = $props();
 

@@ -2,7 +2,7 @@
 <script lang="ts">
   import Upload from '@lucide/svelte/icons/upload';
   import type { CheckedDashboard, DashboardVersion } from '#api';
-  import { describeError } from '../api/client';
+  import { Action } from '../components/action.svelte';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
@@ -15,7 +15,7 @@
     name: string;
     file: Blob;
     report?: CheckedDashboard;
-    errorMessage?: string;
+    action: Action;
     /** The stored version of a dashboard with the same uid. */
     conflict?: DashboardVersion;
     /** Set once the dashboard is saved. */
@@ -26,41 +26,27 @@
   let text = $state('');
   let isDragOver = $state(false);
 
-  async function update(item: ImportItem, request: Promise<Partial<ImportItem>>): Promise<void> {
-    Object.assign(
-      item,
-      await request.then(
-        (changes) => ({ ...changes, errorMessage: '' }),
-        (error) => ({ errorMessage: describeError(error) }),
-      ),
-    );
-  }
-
   async function check(name: string, file: Blob): Promise<void> {
-    imports.push({ name, file });
-    await update(
-      imports.at(-1)!,
-      checkFile(file).then((report) => ({ report })),
-    );
+    imports.push({ name, file, action: new Action() });
+    const item = imports.at(-1)!;
+    await item.action.run(async () => (item.report = await checkFile(file)));
   }
 
   async function importFiles(files: FileList | null | undefined): Promise<void> {
     for (const file of [...(files ?? [])]) await check(file.name, file);
   }
 
-  function save(item: ImportItem, basedOn = 0): Promise<void> {
-    const request = importFile(item.file, basedOn).then(
-      ({ uid }) => ({ uid }),
-      async (error) => ({ conflict: await conflictOf(error, item.report?.uid ?? '', basedOn) }),
-    );
-    return update(item, request);
-  }
+  const save = (item: ImportItem, basedOn = 0) =>
+    item.action.run(async () => {
+      try {
+        item.uid = (await importFile(item.file, basedOn)).uid;
+      } catch (error) {
+        item.conflict = await conflictOf(error, item.report?.uid ?? '', basedOn);
+      }
+    });
 
   const saveCopy = (item: ImportItem) =>
-    update(
-      item,
-      importCopy(item.file).then(({ uid }) => ({ uid })),
-    );
+    item.action.run(async () => (item.uid = (await importCopy(item.file)).uid));
 </script>
 
 <div class="stack">
@@ -127,18 +113,18 @@
             {#each item.report.issues as { message, locations, count } (message)}
               <li>
                 {message}
-                <span class="quiet">
-                  {locations.join(', ')}{count > locations.length
+                <div class="quiet">
+                  In: {locations.join(', ')}{count > locations.length
                     ? ` and ${count - locations.length} more`
                     : ''}
-                </span>
+                </div>
               </li>
             {/each}
           </ul>
         {:else}<p>Saturn supports all panels, queries and options of this dashboard.</p>{/if}
       {:else}<h2>{item.name}</h2>
-        {#if !item.errorMessage}<Loading />{/if}{/if}
-      {#if item.errorMessage}<Notice kind="bad">{item.errorMessage}</Notice>{/if}
+        {#if !item.action.error}<Loading />{/if}{/if}
+      {#if item.action.error}<Notice kind="bad">{item.action.error.message}</Notice>{/if}
     </section>
   {/each}
 </div>

@@ -11,9 +11,8 @@
   import { hasScope } from '../session.svelte';
   import { ago } from '../time.svelte';
   import DeletedList from './DeletedList.svelte';
-  import { fetchDashboardGroups, newDashboard, saveDashboard } from './model/api';
+  import { fetchDashboardGroups, newUid } from './model/api';
 
-  let errorMessage = $state('');
   let filter = $state(route.query.get('filter') ?? '');
   const request = fetchDashboardGroups();
 
@@ -22,14 +21,7 @@
   const foldersOf = (all: DashboardSummary[]) =>
     [...new Set(all.map(({ folder = '' }) => folder))].sort((a, b) => a.localeCompare(b));
 
-  async function create(): Promise<void> {
-    try {
-      const { uid } = await saveDashboard(newDashboard('New dashboard'));
-      navigate(`dashboards/${uid}`, { edit: 'yes' });
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-  }
+  const create = () => navigate(`dashboards/${newUid()}`, { edit: 'new' });
 </script>
 
 {#snippet entries(title: string, all: DashboardSummary[])}
@@ -62,7 +54,6 @@
       </div>
     {/if}
   </div>
-  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   <input
     bind:value={filter}
     placeholder="Filter by title, folder or tag"

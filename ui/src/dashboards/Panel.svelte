@@ -10,10 +10,18 @@
   import { localTime, time, zoom } from '../time.svelte';
   import { loadPanelData } from './data/data';
   import { PanelLoader } from './data/loader.svelte';
-  import { asList, atPath, isKnownType, kindOf, type PanelJson } from './model/grafana';
+  import {
+    asList,
+    atPath,
+    isEnabled,
+    isKnownType,
+    kindOf,
+    otherSourceNotes,
+    type PanelJson,
+  } from './model/grafana';
   import { displayValue } from './data/fields';
   import { graphOf } from './data/graph';
-  import { interpolate, type VariableValues } from './model/variables';
+  import { interpolate, variableHints, type VariableValues } from './model/variables';
   import PanelMenu, { type PanelActions } from './PanelMenu.svelte';
   import Alerts from './views/Alerts.svelte';
   import Bars from './views/Bars.svelte';
@@ -40,7 +48,8 @@
   const SERIES_MAX = 1000;
   const kind = $derived(kindOf(panel));
   const title = $derived(interpolate(panel.title ?? '', values, 'text'));
-  const targets = $derived(asList(panel.targets).filter(({ expr, hide }) => expr && !hide));
+  const targets = $derived(asList(panel.targets).filter(isEnabled));
+  const hints = $derived(new Set(targets.flatMap(({ expr = '' }) => variableHints(expr, values))));
   let width = $state(0);
   let isVisible = $state(false);
   let isTable = $state(false);
@@ -141,14 +150,19 @@
     {#if kind === 'text'}<Text {panel} {values} />
     {:else if kind === 'alerts'}<Alerts />
     {:else if kind === 'links'}<DashboardLinks options={panel.options ?? {}} {values} />
-    {:else if errorMessage}<p class="error" role="alert">{errorMessage}</p>
+    {:else if errorMessage && targets.length}<p class="error" role="alert">
+        {[errorMessage, ...hints].join(' ')}
+      </p>
     {:else if kind === 'unknown'}<p class="quiet">
         {panel.libraryPanel && !panel.type
           ? 'The file did not contain this library panel.'
           : `Unsupported panel type: ${panel.type}`}
       </p>
-    {:else if !targets.length}<p class="quiet">This panel has no PromQL queries.</p>
+    {:else if !targets.length}<p class="quiet">
+        {otherSourceNotes(panel).join(' ') || 'This panel has no PromQL queries.'}
+      </p>
     {:else if !data}<Loading />
+    {:else if isEmpty && hints.size}<p class="quiet">{emptyText}. {[...hints].join(' ')}</p>
     {:else if isEmpty}<p class={['quiet', { value: kind === 'stat' || kind === 'gauge' }]}>{emptyText}</p>
     {:else if isTable || kind === 'table'}<Table {data} {panel} {values} />
     {:else if kind === 'stat'}<Stats {data} {panel} {values} />

@@ -7,12 +7,13 @@
     versions: DashboardVersion[];
     /** The class of the buttons. */
     kind?: string;
-    onopen: (version: number) => void;
+    onopen: (version: DashboardVersion) => void;
   }
   let { versions, kind, onopen }: Props = $props();
 </script>
 
-{#each versions as { version, time, by, isDeleted }, index (version)}
+{#each versions as version, index (version.version)}
+  {const { time, by, isDeleted } = $derived(version)}
   <button class={kind} disabled={isDeleted || index === 0} onclick={() => onopen(version)}>
     {localTime(Date.parse(time) / 1000)}
     {isDeleted ? 'deleted' : ''} by {by}

@@ -115,7 +115,9 @@
 
   function setQuery(suffix: string, text: string): void {
     formatError = '';
-    updateQuery({ [`q${suffix}`]: text || ' ' }, true);
+    // The query of a page's link becomes the user's own once it is changed.
+    const isChanged = text !== route.query.get(`q${suffix}`)?.trim();
+    updateQuery({ [`q${suffix}`]: text || ' ', ...(isChanged && { inspect: undefined }) }, true);
     tick();
   }
 
@@ -154,9 +156,18 @@
     })),
     fieldConfig: {
       defaults: {
-        unit: queries.every(({ text }) => inferUnit(text) === inferUnit(expr)) ? inferUnit(expr) : '',
+        unit: inferUnit(expr),
         ...(isStacked ? { custom: { stacking: { mode: 'normal' }, fillOpacity: 35 } } : {}),
       },
+      overrides: queries
+        .filter(({ text }) => inferUnit(text) !== inferUnit(expr))
+        .map(({ label, text }) => ({
+          matcher: { id: 'byFrameRefID', options: label },
+          properties: [
+            { id: 'unit', value: inferUnit(text) || 'short' },
+            { id: 'custom.axisPlacement', value: 'right' },
+          ],
+        })),
     },
   });
 </script>

@@ -5,15 +5,12 @@
   interface Props {
     text: string;
     label?: string;
-    /** Whether leaving the field also applies a changed query. */
-    runsOnBlur?: boolean;
-    onrun: (text: string) => void;
+    /** Called with each change of the text. */
+    onchange: (text: string) => void;
+    onrun: () => void;
   }
-  let { text, label = 'PromQL query', runsOnBlur = false, onrun }: Props = $props();
+  let { text, label = 'PromQL query', onchange, onrun }: Props = $props();
 
-  /** Only another text replaces the draft, not each update of the parent. */
-  const applied = $derived(text);
-  let draft = $derived(applied);
   let host: HTMLDivElement;
   let textarea = $state<HTMLTextAreaElement>();
   let editor = $state.raw<Editor>();
@@ -23,12 +20,13 @@
     void import('./editor').then(({ openEditor }) => {
       if (isDestroyed) return;
       const isFocused = document.activeElement === textarea;
+      const cursor = textarea?.selectionStart ?? text.length;
       editor = openEditor(host, {
-        text: draft,
-        cursor: textarea?.selectionStart ?? draft.length,
+        text,
+        cursor,
         label,
-        onchange: (text) => (draft = text),
-        onrun: () => onrun(draft.trim()),
+        onchange: (typed) => typed === text || onchange(typed),
+        onrun: () => onrun(),
       });
       if (isFocused) editor.focus();
     });
@@ -38,24 +36,20 @@
     };
   });
   $effect(() => {
-    if (editor) editor.text = draft;
+    if (editor) editor.text = text;
   });
-
-  export function run(): void {
-    onrun(draft.trim());
-  }
 </script>
 
-<div class="field" onfocusout={() => runsOnBlur && draft !== text && run()}>
+<div class="field">
   <div bind:this={host}></div>
   {#if !editor}
     <textarea
       bind:this={textarea}
-      bind:value={draft}
+      bind:value={() => text, onchange}
       rows="1"
       aria-label={label}
       spellcheck="false"
-      onkeydown={(event) => event.key === 'Enter' && !event.shiftKey && (event.preventDefault(), run())}
+      onkeydown={(event) => event.key === 'Enter' && !event.shiftKey && (event.preventDefault(), onrun())}
     ></textarea>
   {/if}
 </div>

@@ -11,20 +11,38 @@
   let { label, text, onrun, onremove }: Query & { onrun: (text: string) => void; onremove?: () => void } =
     $props();
 
-  let field: QueryField;
+  /** Only another query replaces what is typed, not each update of the parent. */
+  const applied = $derived(text);
+  let typed = $derived(applied);
+  const run = () => onrun(typed.trim());
+
+  /** Runs the typed query before any control acts on it. Those within a result belong to that result. */
+  function runBeforeAction({ target }: Event): void {
+    const control = target instanceof Element && target.closest('button, a[href], .step');
+    if (control && !control.closest('.graph, table, dialog') && typed.trim() !== applied) run();
+  }
 </script>
+
+<svelte:document onclickcapture={runBeforeAction} onchangecapture={runBeforeAction} />
 
 <div class="row query">
   {#if label}<b class="label">{label}</b>{/if}
-  <QueryField bind:this={field} {text} label="PromQL query{label && ` ${label}`}" {onrun} />
+  <QueryField
+    text={typed}
+    label="PromQL query{label && ` ${label}`}"
+    onchange={(next) => (typed = next)}
+    onrun={run}
+  />
   <div class="row">
-    <button class="primary" onclick={() => field.run()}><Play size={15} /> Run</button>
+    <button class="primary" onclick={run}><Play size={15} /> Run</button>
     <Menu label="Query history" side="right" kind="icon">
       {#snippet button()}<History size={16} />{/snippet}
       {#snippet children(close)}
         <div class="history">
           {#each queryHistory() as pastQuery (pastQuery)}
-            <button class="item mono" onclick={() => (onrun(pastQuery), close())}>{pastQuery}</button>
+            <button class="item mono" onclick={() => ((typed = pastQuery), run(), close())}>
+              {pastQuery}
+            </button>
           {:else}<p class="quiet">No queries yet.</p>{/each}
         </div>
       {/snippet}

@@ -44,10 +44,10 @@
 
   const heatmap = $derived.by(() => {
     const { series } = first;
-    const { start = 0, end = 0, step = 1 } = gridOf(outcomes) ?? {};
-    if (series.some(({ histograms }) => histograms)) return heatmapFromHistograms(series, start, end, step);
+    const times = gridOf(outcomes)?.times ?? [];
+    if (series.some(({ histograms }) => histograms)) return heatmapFromHistograms(series, times);
     const hasBuckets = series.length > 1 && series.every(({ metric }) => 'le' in metric);
-    return hasBuckets ? heatmapFromBuckets(toColumns(series, start, end, step, [])) : undefined;
+    return hasBuckets ? heatmapFromBuckets(toColumns(series, times, [])) : undefined;
   });
 
   /** Dragging across a graph replaces a relative range with an absolute one. */

@@ -2,7 +2,7 @@
 <script lang="ts">
   import type { QueryPlanReport, QueryStats, TraceSpan } from '#api';
   import { post, describeError } from '../api/client';
-  import { queryRange, stepFor, expandQuery } from '../api/query';
+  import { queryEvenSteps, stepFor, expandQuery } from '../api/query';
   import { formatNumber, formatValue } from '../charts/units';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -22,7 +22,7 @@
       step,
     };
     const explained = await post<QueryPlanReport>('api/v1/explain_query', parameters);
-    const response = await queryRange(query, range, step, undefined, { stats: 'all', trace: '1' });
+    const response = await queryEvenSteps(query, range, step, undefined, { stats: 'all', trace: '1' });
     const { stats } = response.data as unknown as { stats: QueryStats };
     return { reads: explained.data.reads, stats, trace: response.trace };
   }

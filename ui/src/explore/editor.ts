@@ -5,17 +5,21 @@
  * This module is large, so it is loaded on demand.
  */
 import {
+  acceptCompletion,
   autocompletion,
   closeBrackets,
   closeBracketsKeymap,
   closeCompletion,
   type Completion,
   completionKeymap,
+  currentCompletions,
   insertCompletionText,
+  moveCompletionSelection,
+  selectedCompletion,
 } from '@codemirror/autocomplete';
 import { defaultKeymap, history, historyKeymap } from '@codemirror/commands';
 import { bracketMatching, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
-import { type Diagnostic, linter, lintKeymap } from '@codemirror/lint';
+import { lintKeymap } from '@codemirror/lint';
 import { EditorState, Prec } from '@codemirror/state';
 import { EditorView, keymap, placeholder } from '@codemirror/view';
 import { tags } from '@lezer/highlight';
@@ -23,11 +27,13 @@ import {
   newCompleteStrategy,
   PromQLExtension,
   type CompleteStrategy,
+  type LintStrategy,
   type PrometheusClient,
 } from '@prometheus-io/codemirror-promql';
 import { labelName, selector } from '../api/promql';
 import { search } from '../api/search';
 import { fetchMetadata } from './metrics';
+import { checkSyntax } from './syntax';
 
 type Metadata = Record<string, { type: string; help: string }[]>;
 type Matcher = { name: string; value: string; type: string | number };
@@ -70,10 +76,13 @@ function completion(): CompleteStrategy {
   const strategy = newCompleteStrategy({ remote: client });
   return {
     async promQL(context) {
+      // A closing bracket may well end the query.
+      if (!context.explicit && context.matchBefore(/[)\]}]\s*$/)) return null;
+
       const word = context.matchBefore(/[\w:.-]+$/);
       client.prefix = word?.text ?? '';
       const result = await strategy.promQL(context);
-      if (!result) return result;
+      if (!result || result.from > context.pos) return null;
 
       const before = context.state.sliceDoc(0, result.from);
       const isQuoted =
@@ -88,15 +97,34 @@ function completion(): CompleteStrategy {
           view.dispatch(insertCompletionText(view.state, spelling, Math.min(typed, from), to));
         return { ...option, apply };
       };
-      return { ...result, options: result.options.map(respell), validFor: undefined };
+      const to = Math.max(result.to ?? 0, context.pos);
+      return { ...result, to, options: result.options.map(respell), validFor: undefined };
     },
   };
 }
 
-/** The linter takes variables, such as `$__rate_interval`, for syntax errors. */
-function unlessVariables(diagnostics: readonly Diagnostic[], state: EditorState): Diagnostic[] {
-  const withoutStrings = state.doc.toString().replace(/"(\\.|[^"\\])*"/g, '');
-  return withoutStrings.includes('$') ? [] : [...diagnostics];
+/** Prometheus's linter also checks types, but knows neither variables nor macros, and marks too much for a syntax error. */
+function lint(ofPrometheus: LintStrategy): LintStrategy {
+  return {
+    promQL: () => (view) => {
+      const { error, isPlain } = checkSyntax(view.state.doc.toString());
+      if (error) return [{ ...error, severity: 'error', message: 'syntax error' }];
+      return isPlain ? ofPrometheus.promQL()(view) : [];
+    },
+  };
+}
+
+/** Accepts the selected completion, or else the first one. */
+function complete(view: EditorView): boolean {
+  if (!selectedCompletion(view.state)) moveCompletionSelection(true)(view);
+  return acceptCompletion(view);
+}
+
+/** Escape goes on to a dialog, unless there is a list to close. */
+function dismiss(view: EditorView): boolean {
+  const hasList = currentCompletions(view.state).length > 0;
+  closeCompletion(view);
+  return hasList;
 }
 
 const highlighting = HighlightStyle.define([
@@ -164,6 +192,7 @@ export function openEditor(
     return true;
   };
   const promql = new PromQLExtension().setComplete({ completeStrategy: completion() });
+  promql.setLinter(lint(promql.getLinter()));
   const view = new EditorView({
     root,
     parent: root,
@@ -175,19 +204,30 @@ export function openEditor(
         history(),
         closeBrackets(),
         bracketMatching(),
-        autocompletion({ icons: false, activateOnTypingDelay: 80 }),
+        // Enter runs the query, unless the user has moved to a completion with the arrow keys.
+        autocompletion({
+          icons: false,
+          activateOnTypingDelay: 80,
+          selectOnOpen: false,
+          interactionDelay: 0,
+          defaultKeymap: false,
+        }),
         syntaxHighlighting(highlighting),
         promql.asExtension(),
-        linter(null, { markerFilter: unlessVariables }),
         EditorView.lineWrapping,
         placeholder('rate(http_requests_total[5m])'),
         EditorView.contentAttributes.of({ 'aria-label': options.label }),
-        // An open completion list handles Enter first.
-        keymap.of([...completionKeymap, ...closeBracketsKeymap, ...historyKeymap, ...lintKeymap]),
+        keymap.of([
+          { key: 'Escape', run: dismiss },
+          ...completionKeymap.filter(({ key }) => key !== 'Escape'),
+          ...closeBracketsKeymap,
+          ...historyKeymap,
+          ...lintKeymap,
+        ]),
         Prec.low(
           keymap.of([
             { key: 'Enter', run },
-            { key: 'Mod-Enter', run },
+            { key: 'Tab', run: complete },
           ]),
         ),
         Prec.highest(keymap.of([{ key: 'Mod-Enter', run }])),

@@ -9,13 +9,13 @@ import { describeMetric, overview, suggestedQueries } from './metrics';
 import { asCsv, toGraph } from './result';
 
 const EPOCH = '1970-01-01T00:00:00.000Z';
-const response = { start: 0, end: 0, step: 60 } as Matrix;
+const response = { step: 60, times: [0] } as Matrix;
 const hosts = (count: number): Series[] =>
   Array.from({ length: count }, (_, host) => ({ metric: { host: `${host}` }, values: [[0, '1']] }));
 
 it('exports no CSV cell that a spreadsheet takes for a formula', () => {
   expect(toCsv([['=1+1', '@a,b', '-x', '\t=1', 'a"b', -Infinity, -1, null]])).toBe(
-    `'=1+1,"'@a,b",'-x,'\t=1,"a""b",'-Infinity,-1,\n`,
+    `'=1+1,"'@a,b",'-x,'\t=1,"a""b",-Infinity,-1,\n`,
   );
 });
 

@@ -48,7 +48,6 @@ export function gridOf(outcomes: Outcome[]): Matrix | undefined {
 
 /** Returns at most `linesMax` lines for each query. Queries with another unit than the first use the right axis. */
 export function toGraph(outcomes: Outcome[], linesMax: number): { data: Columns; options: GraphOptions } {
-  const { start = 0, end = 0, step = 1 } = gridOf(outcomes) ?? {};
   const lines = outcomes.flatMap((outcome) => {
     const shown = outcome.series.filter(({ values }) => values).slice(0, linesMax);
     const labels = shown.map(({ metric }) => metric);
@@ -62,7 +61,7 @@ export function toGraph(outcomes: Outcome[], linesMax: number): { data: Columns;
   const series = lines.map(({ series }) => series);
   const names = lines.map(({ name, unit }) => (unit === left ? name : `${name} (right axis)`));
   return {
-    data: toColumns(series, start, end, step, names),
+    data: toColumns(series, gridOf(outcomes)?.times ?? [], names),
     options: {
       unit: left,
       right: others.length ? { unit: others.length === 1 ? others[0] : '' } : undefined,
@@ -100,14 +99,17 @@ export function asCsv(outcomes: Outcome[]): string {
   const all = outcomes.flatMap((outcome) =>
     outcome.series.flatMap(floatsOf).map((series) => ({
       ...series,
-      name: prefixed(outcome, `${seriesName(series.metric)} ${series.part}`.trimEnd()),
+      name: prefixed(
+        outcome,
+        `${Object.keys(series.metric).length ? seriesName(series.metric) : outcome.text} ${series.part}`.trimEnd(),
+      ),
     })),
   );
 
   const grid = gridOf(outcomes);
   if (grid) {
     const names = all.map(({ name }) => name);
-    return columnsAsCsv(toColumns(all, grid.start, grid.end, grid.step, names));
+    return columnsAsCsv(toColumns(all, grid.times, names));
   }
 
   // A query may also return a string.

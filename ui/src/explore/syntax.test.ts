@@ -1,6 +1,14 @@
 /** Tests the analysis of queries. */
 import { expect, it } from 'vitest';
-import { addMatchers, explain, type Expression, metricNames, rateSelectors, renameMetric } from './syntax';
+import {
+  addMatchers,
+  checkSyntax,
+  explain,
+  type Expression,
+  metricNames,
+  rateSelectors,
+  renameMetric,
+} from './syntax';
 
 const QUERY =
   'sum by (job) (rate(errors{code="5{x}"}[$__rate_interval] offset 1h)) / on (job) (up{} > 0) or {a="b"} or total';
@@ -41,4 +49,18 @@ it('renames a metric, with quotes where the name needs them', () => {
   expect(rename('sum(a{b="c"})', 'x.y')).toBe('sum({"x.y", b="c"})');
   expect(rename('rate(a{}[5m])', 'x.y')).toBe('rate({"x.y"}[5m])');
   expect(rename('{"a.b", c="d"}', 'x.y')).toBe('{"x.y", c="d"}');
+});
+
+it('underlines the first syntax error, also beside variables and macros', () => {
+  const marked = (query: string) => {
+    const { error } = checkSyntax(query);
+    return error && query.slice(error.from, error.to);
+  };
+  expect(['sum(up) +* 3', 'rate(x{a="$b"}[$__rate_interval]) +* 3 / $c', 'sum(up'].map(marked)).toEqual([
+    '*',
+    '*',
+    'p',
+  ]);
+  const valid = ['sum by ($by) (x{$filter} offset $d)', 'anomaly_score(x[${r}:]) > 1', 'x $operator 3', ''];
+  expect(valid.flatMap((query) => marked(query) ?? [])).toEqual([]);
 });

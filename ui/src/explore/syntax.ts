@@ -18,6 +18,34 @@ export interface Expression {
 const parse = (query: string) =>
   parser.parse(query.replace(/\$__\w+|\$\{__\w+\}/g, (name) => '1'.repeat(name.length)));
 
+/** What the grammar does not know: variables, and Saturn's macros. Strings and comments are matched to be skipped. */
+const EXTENSION =
+  /("(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|`[^`]*`|#.*)|(\$\w+|\$\{[^}]*\}|\[\[\w+(?::\w+)?\]\])|\b(?:anomaly_score|outlier_score|expected)(?=\s*\()/g;
+
+/** Finds the first syntax error. `isPlain` means that the query has neither variables nor macros. */
+export function checkSyntax(query: string): { error?: { from: number; to: number }; isPlain: boolean } {
+  const variables: { from: number; to: number }[] = [];
+  const masked = query.replace(EXTENSION, (text, skipped: unknown, variable: unknown, from: number) => {
+    if (skipped) return text;
+    if (!variable) return 'round'.padEnd(text.length);
+    const isNumber = /^\$\{?__/.test(text) || /(\[[^\]]*|offset\s+|@\s*)$/.test(query.slice(0, from));
+    if (!isNumber) variables.push({ from, to: from + text.length });
+    return (isNumber ? '1' : 'v').repeat(text.length);
+  });
+
+  const cursor = parser.parse(masked).cursor();
+  while (!cursor.type.isError && cursor.next());
+  const isPlain = masked === query;
+  // A variable may stand for an operator, or for anything else.
+  const isNearVariable = variables.some(({ from, to }) => from <= cursor.to + 1 && cursor.from <= to + 1);
+  if (!cursor.type.isError || isNearVariable || !query.trim()) return { isPlain };
+
+  // The node of something that is missing is empty, so the next character is marked, or else the last one.
+  const next = query.slice(cursor.from).search(/\S/);
+  const from = next < 0 ? query.trimEnd().length - 1 : cursor.from + next;
+  return { error: { from, to: Math.max(cursor.to, from + 1) }, isPlain };
+}
+
 function selectorsOf(query: string): SyntaxNode[] {
   const selectors: SyntaxNode[] = [];
   parse(query).iterate({

@@ -5,6 +5,7 @@
   import AgentSetup from './AgentSetup.svelte';
   import Snippet from './Snippet.svelte';
   import {
+    curlCommand,
     keyCommand,
     needsCredentials,
     prometheusConfig,
@@ -22,6 +23,8 @@
         <a href={link('tenants/keys')}>API keys</a>{/if}. Save it in the file that the configuration names.
     </p>
   {/if}
+  <p>To try it, push one sample, and <a href={link('explore', { q: 'my_widgets' })}>graph it</a>:</p>
+  <Snippet text={curlCommand()} />
   <p>Add this to your Prometheus configuration:</p>
   <Snippet text={prometheusConfig()} />
   <AgentSetup />

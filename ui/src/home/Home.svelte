@@ -5,10 +5,11 @@
   import FailingDeliveries from '../alerts/FailingDeliveries.svelte';
   import { ApiError, get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { fetchDashboardGroups } from '../dashboards/model/api';
   import { link } from '../router.svelte';
-  import { currentTenant, canViewCluster, session } from '../session.svelte';
+  import { currentTenant, canViewCluster, hasScope, session } from '../session.svelte';
   import { poll } from '../time.svelte';
   import ClientSetup from './ClientSetup.svelte';
 
@@ -20,21 +21,26 @@
   let dashboards = $state.raw<DashboardSummary[]>([]);
   let errorMessage = $state('');
   let ringError = $state('');
+  /** A key with selectors reads only series, and neither alerts nor dashboards. */
+  let isRestricted = $state(false);
+  let isLoading = $state(true);
 
   /** Loads each statistic independently, so that one failed request does not hide the others. */
   function refresh(): void {
-    fetchActiveAlerts().then(
+    if (!hasScope('read')) return;
+    const ofAlerts = fetchActiveAlerts().then(
       ({ data }) => ([alerts, errorMessage] = [data.alerts.filter(({ state }) => state === 'firing'), '']),
       (error) => {
         alerts = undefined;
-        // A key with a label selector may not read alerts.
-        errorMessage = error instanceof ApiError && error.status === 403 ? '' : describeError(error);
+        isRestricted = error instanceof ApiError && error.status === 403;
+        errorMessage = isRestricted ? '' : describeError(error);
       },
     );
-    get<CardinalityReport>('api/v1/cardinality/metrics', { limit: 1 }).then(
+    const ofSeries = get<CardinalityReport>('api/v1/cardinality/metrics', { limit: 1 }).then(
       ({ data }) => (series = data.series),
       () => (series = undefined),
     );
+    void Promise.all([ofAlerts, ofSeries]).then(() => (isLoading = false));
     if (!canViewCluster()) return;
     get<RingReport>('api/v1/status/ring').then(
       ({ data }) => ([ring, ringError] = [data, '']),
@@ -46,10 +52,11 @@
     refresh();
     return poll(refresh, POLL_INTERVAL_MS);
   });
-  void fetchDashboardGroups().then(
-    ({ own, ready }) => (dashboards = [...own, ...ready]),
-    () => {},
-  );
+  if (hasScope('read'))
+    void fetchDashboardGroups().then(
+      ({ own, ready }) => (dashboards = [...own, ...ready]),
+      () => {},
+    );
 
   const aliveNodes = $derived(
     ring?.members.filter(({ state, standing }) => state === 'alive' && standing !== 'frontend').length ?? 0,
@@ -64,54 +71,69 @@
     <h1>Saturn</h1>
   {/if}
   {#if errorMessage || ringError}<Notice kind="bad">{errorMessage || ringError}</Notice>{/if}
-  <FailingDeliveries />
-  <div class="facts">
-    {#if ring}
-      <a class="card" href={link('cluster')}>
-        <span class="quiet">Nodes</span>
-        <b class={aliveNodes < totalNodes ? 'bad' : ''}>{aliveNodes} of {totalNodes}</b>
+  {#if !hasScope('read')}
+    <Notice>
+      You cannot read the data of this tenant. That needs a key with the scope <code>read</code>.
+    </Notice>
+    {#if hasScope('write')}<ClientSetup />{/if}
+  {:else if isLoading}
+    <Loading />
+  {:else if isRestricted}
+    <Notice>
+      Your key reads only the series that match its selectors, and no alerts or dashboards.
+      {#if series !== undefined}{formatValue(series)} of them are active.{/if}
+      <a href={link('explore/metrics')}>Browse them</a>
+    </Notice>
+  {:else}
+    <FailingDeliveries />
+    <div class="facts">
+      {#if ring}
+        <a class="card" href={link('cluster')}>
+          <span class="quiet">Nodes</span>
+          <b class={aliveNodes < totalNodes ? 'bad' : ''}>{aliveNodes} of {totalNodes}</b>
+          <span class="quiet">
+            {ring.shardsWithoutQuorum
+              ? `${ring.shardsWithoutQuorum} shards without quorum`
+              : 'all shards have quorum'}
+          </span>
+        </a>
+      {/if}
+      <a class="card" href={link('alerts')}>
+        <span class="quiet">Alerts</span>
+        <b class={alerts?.length ? 'bad' : ''}>
+          {#if !alerts}–{:else if alerts.length}{alerts.length}
+            firing{:else}0 firing{/if}
+        </b>
         <span class="quiet">
-          {ring.shardsWithoutQuorum
-            ? `${ring.shardsWithoutQuorum} shards without quorum`
-            : 'all shards have quorum'}
+          {alerts
+            ? (alerts[0]?.annotations.summary ?? alerts[0]?.labels.alertname ?? 'no active alerts')
+            : 'status unavailable'}
         </span>
       </a>
-    {/if}
-    <a class="card" href={link('alerts')}>
-      <span class="quiet">Alerts</span>
-      <b class={alerts?.length ? 'bad' : ''}>
-        {#if !alerts}–{:else if alerts.length}{alerts.length}
-          firing{:else}0 firing{/if}
-      </b>
-      <span class="quiet">
-        {alerts
-          ? (alerts[0]?.annotations.summary ?? alerts[0]?.labels.alertname ?? 'no active alerts')
-          : 'status unavailable'}
-      </span>
-    </a>
-    <a class="card" href={link('tenants/series')}>
-      <span class="quiet">Active series</span>
-      <b>{series === undefined ? '–' : formatValue(series)}</b>
-      <span class="quiet">in tenant {currentTenant()}</span>
-    </a>
-  </div>
-  {#if series === 0}
-    <p>This tenant has no active series. <a href={link('tenants/rejections')}>Where are my samples?</a></p>
-    <ClientSetup />
-  {:else}
-    <section class="card next" aria-label="Dashboards">
-      <h2>Dashboards</h2>
-      <ul>
-        {#each dashboards.slice(0, 8) as { uid, title } (uid)}<li>
-            <a href={link(`dashboards/${encodeURIComponent(uid)}`)}>{title}</a>
-          </li>{/each}
-        <li><a href={link('dashboards')}>All dashboards</a></li>
-      </ul>
-    </section>
-    <details class="card next">
-      <summary><h2>Send more metrics</h2></summary>
+      <a class="card" href={link('tenants/series')}>
+        <span class="quiet">Active series</span>
+        <b>{series === undefined ? '–' : formatValue(series)}</b>
+        <span class="quiet">in tenant {currentTenant()}</span>
+      </a>
+    </div>
+    {#if series === 0}
+      <p>This tenant has no active series. <a href={link('tenants/rejections')}>Where are my samples?</a></p>
       <ClientSetup />
-    </details>
+    {:else}
+      <section class="card next" aria-label="Dashboards">
+        <h2>Dashboards</h2>
+        <ul>
+          {#each dashboards.slice(0, 8) as { uid, title } (uid)}<li>
+              <a href={link(`dashboards/${encodeURIComponent(uid)}`)}>{title}</a>
+            </li>{/each}
+          <li><a href={link('dashboards')}>All dashboards</a></li>
+        </ul>
+      </section>
+      <details class="card next">
+        <summary><h2>Send more metrics</h2></summary>
+        <ClientSetup />
+      </details>
+    {/if}
   {/if}
 </div>
 

@@ -35,9 +35,7 @@
       const response = await queryRange(ERROR_RATE_QUERY, range, STEP);
       errors = toColumns(
         response.data.result,
-        response.start,
-        response.end,
-        STEP,
+        response.times,
         response.data.result.map(({ metric }) => metric.service ?? ''),
       );
       isComplete = !response.isIncomplete;

@@ -28,6 +28,16 @@ export function prometheusConfig(secret?: string, tenant = currentTenant()): str
   );
 }
 
+/** A command that sends one sample. */
+export function curlCommand(): string {
+  const words = [
+    "curl --data-binary 'my_widgets 42'",
+    needsCredentials() && '-H "Authorization: Bearer $SATURN_API_KEY"',
+    `'${tenantUrl().replaceAll("'", '%27')}/api/v1/import/prometheus'`,
+  ];
+  return words.filter(Boolean).join(' ');
+}
+
 export function agentConfig(): string {
   return lines(
     `agent:\n  endpoints:\n    - ${tenantUrl()}`,

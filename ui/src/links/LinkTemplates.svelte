@@ -1,9 +1,11 @@
 <!-- Links tab: edits the tenant's templates for links to traces and logs. -->
 <script lang="ts">
-  import { deleteIf, isConflict, readIfExists, type Tagged, writeIf } from '../alerts/conditional';
+  import { describeError } from '../api/client';
+  import { deleteIf, readIfExists, writeIf } from '../api/conditional';
+  import Notice from '../components/Notice.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import YamlEditor from '../components/YamlEditor.svelte';
   import { hasScope } from '../session.svelte';
-  import { guardChanges } from '../unsaved';
 
   const PATH = 'api/v1/link_templates';
   const EXAMPLE = `links:
@@ -11,37 +13,12 @@
   - {preset: loki, url: 'https://grafana.example.com', datasource: loki-uid}
   - {name: Runbook, url: 'https://wiki.example.com/search?q=\${alertname}'}`;
 
-  let isChanged = $state(false);
-  $effect(() => guardChanges(() => isChanged));
+  const read = () => readIfExists(PATH);
 
-  /** The entity tag of the templates that the text in the editor is based on. */
-  let basedOn: string | undefined;
-  /** The templates that someone else has saved since. */
-  let conflict = $state.raw<Tagged>();
-  let overwrites = $state(false);
-
-  async function load(): Promise<string> {
-    const { text, tag } = await readIfExists(PATH);
-    basedOn = tag;
-    return text;
-  }
-
-  async function save(body: string): Promise<void> {
-    const tag = conflict && overwrites ? conflict.tag : basedOn;
-    overwrites = false;
-
-    try {
-      if (body.trim()) basedOn = (await writeIf(PATH, tag, body)).headers.get('ETag') ?? undefined;
-      else {
-        // Without a tag, the deletion would remove templates that someone else has created.
-        if (tag) await deleteIf(PATH, tag);
-        basedOn = undefined;
-      }
-      conflict = undefined;
-    } catch (error) {
-      if (isConflict(error)) conflict = await readIfExists(PATH);
-      throw error;
-    }
+  async function write(text: string, tag?: string): Promise<void> {
+    if (text.trim()) await writeIf(PATH, tag, text);
+    // Without a tag, the deletion would remove templates that someone else has created.
+    else if (tag) await deleteIf(PATH, tag);
   }
 </script>
 
@@ -49,27 +26,12 @@
   Link templates lead from exemplars to traces, and from series and alerts to logs. The presets are
   <code>jaeger</code>, <code>tempo</code>, <code>loki</code> and <code>elasticsearch</code>.
 </p>
-{#if conflict}
-  <div class="stack conflict">
-    <label class="field">
-      Saved by someone else. Copy what you want to keep into your version below.
-      <textarea class="mono" rows="6" readonly value={conflict.text} placeholder="No templates"></textarea>
-    </label>
-    <label class="row">
-      <input type="checkbox" bind:checked={overwrites} /> Overwrite this version when saving
-    </label>
-  </div>
+{#if hasScope('rules')}
+  <YamlEditor label="Link templates (YAML)" placeholder={EXAMPLE} {read} {write} />
+{:else}
+  {#await read() then { text }}
+    <ScrollArea label="Link templates"><pre>{text || 'There are no link templates.'}</pre></ScrollArea>
+  {:catch error}
+    <Notice kind="bad">{describeError(error)}</Notice>
+  {/await}
 {/if}
-<YamlEditor
-  label="Link templates (YAML)"
-  placeholder={EXAMPLE}
-  {load}
-  save={hasScope('rules') ? save : undefined}
-  onchange={(value) => (isChanged = value)}
-/>
-
-<style>
-  .conflict {
-    margin-bottom: 12px;
-  }
-</style>

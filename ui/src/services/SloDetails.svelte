@@ -15,7 +15,8 @@
   import TimePicker from '../components/TimePicker.svelte';
   import { link } from '../router.svelte';
   import { hasScope } from '../session.svelte';
-  import { formatDuration, tick, time, type TimeRange } from '../time.svelte';
+  import { tick, time, type TimeRange } from '../time.svelte';
+  import { queryBudget, queryBurnRate } from './slo-queries';
   import SloEditor from './SloEditor.svelte';
   import SloGraph from './SloGraph.svelte';
   import SloState from './SloState.svelte';
@@ -23,8 +24,6 @@
 
   let { service, name }: SloName = $props();
 
-  /** The shortest window of the burn rate alerts, in seconds. */
-  const WINDOW_MIN = 300;
   const SERIES_MAX = 10;
   let slo = $state.raw<SloStatus>();
   let annotations = $state.raw<Annotation[]>([]);
@@ -50,8 +49,6 @@
     return () => controller.abort();
   });
 
-  const burnRateQuery = ({ errorRatioQuery, objective }: SloStatus, seconds: number) =>
-    `(${errorRatioQuery.replaceAll('$window', formatDuration(seconds))}) / (1 - ${objective})`;
   const worst = $derived([...(slo?.series ?? [])].sort((a, b) => a.budgetRemaining - b.budgetRemaining));
 </script>
 
@@ -95,19 +92,14 @@
     <p class="quiet">and {worst.length - SERIES_MAX} series with more budget</p>
   {/if}
   <SloGraph
-    title="Burn rate"
-    queryFor={(step) => burnRateQuery(shown, Math.max(step, WINDOW_MIN))}
-    points={400}
+    title="Burn rate (1h)"
+    load={(range, signal) => queryBurnRate(shown, range, signal)}
     options={{ min: 0, softMax: 1.2, annotations, thresholds: [{ value: 1, colour: canvasColours().warn }] }}
     {exemplars}
   />
-  <!-- Each point reads a whole period, so this graph has fewer. -->
   <SloGraph
-    title={shown.periodStart === null
-      ? 'Error budget left'
-      : `Error budget left in a rolling ${formatDuration(shown.periodSeconds)}`}
-    queryFor={() => `1 - ${burnRateQuery(shown, shown.periodSeconds)}`}
-    points={100}
+    title="Error budget left {formatPeriod(shown)}"
+    load={(range, signal) => queryBudget(shown, range, signal)}
     options={{
       unit: 'percentunit',
       softMin: 0,

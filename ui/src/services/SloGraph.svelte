@@ -1,7 +1,7 @@
 <!-- Graph of a value that is derived from the error ratio of an SLO. -->
 <script lang="ts">
   import { describeError } from '../api/client';
-  import { queryRange, stepFor } from '../api/query';
+  import type { Matrix } from '../api/query';
   import type { Exemplar } from '../charts/exemplars';
   import Graph from '../charts/Graph.svelte';
   import type { GraphOptions } from '../charts/options';
@@ -9,30 +9,26 @@
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
-  import { time, zoom } from '../time.svelte';
+  import { time, type TimeRange, zoom } from '../time.svelte';
 
   interface Props {
     title: string;
-    /** Returns the query for a step in seconds. */
-    queryFor: (step: number) => string;
-    points: number;
+    load: (range: TimeRange, signal: AbortSignal) => Promise<Matrix>;
     options: GraphOptions;
     exemplars?: Exemplar[];
   }
-  let { title, queryFor, points, options, exemplars }: Props = $props();
+  let { title, load, options, exemplars }: Props = $props();
 
-  const step = $derived(stepFor(time.range, points));
-  const query = $derived(queryFor(step));
-  let result = $state.raw<{ data: Columns; warnings: string[]; isIncomplete: boolean }>();
+  let result = $state.raw<Pick<Matrix, 'query' | 'warnings' | 'isIncomplete'> & { data: Columns }>();
   let errorMessage = $state('');
 
   $effect(() => {
     const controller = new AbortController();
-    queryRange(query, time.range, step, controller.signal).then(
-      ({ data, start, end, step, warnings, isIncomplete }) => {
+    load(time.range, controller.signal).then(
+      ({ data, times, query, warnings, isIncomplete }) => {
         const labels = data.result.map(({ metric }) => metric);
         const names = labels.length === 1 ? [title] : shortNames(labels, title);
-        result = { data: toColumns(data.result, start, end, step, names), warnings, isIncomplete };
+        result = { data: toColumns(data.result, times, names), query, warnings, isIncomplete };
         errorMessage = '';
       },
       (error) => controller.signal.aborted || (errorMessage = describeError(error)),
@@ -44,7 +40,7 @@
 <section class="card stack" aria-label={title}>
   <div class="row spread">
     <h2>{title}</h2>
-    <a href={link('explore', { q: query, from: time.from, to: time.to })}>Explore</a>
+    {#if result}<a href={link('explore', { q: result.query, from: time.from, to: time.to })}>Explore</a>{/if}
   </div>
   {#each result?.warnings ?? [] as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
   {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>

@@ -27,9 +27,13 @@ export function formatShare(share: number, { objective }: SloStatus): string {
 }
 
 /** Such as "in 30d". A calendar period is named by its first day. */
-export function formatPeriod({ periodSeconds, periodStart }: SloStatus): string {
+export function formatPeriod({ periodSeconds, periodStart, timeZone }: SloStatus): string {
   if (periodStart === null) return `in ${formatDuration(periodSeconds)}`;
-  return `since ${new Date(periodStart * 1000).toLocaleDateString('en', { dateStyle: 'medium' })}`;
+  const day = new Date(periodStart * 1000).toLocaleDateString('en', {
+    dateStyle: 'medium',
+    timeZone: timeZone ?? 'UTC',
+  });
+  return `since ${day} (${timeZone})`;
 }
 
 export const formatBudget = (share: number): string => formatValue(share, 'percentunit', 1);

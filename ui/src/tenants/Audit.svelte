@@ -12,9 +12,10 @@
   /** The URL parameter of each field. `tenant` selects the tenant of the whole page. */
   const FIELDS = [
     { name: 'text', label: 'Any text', placeholder: 'retention' },
-    { name: 'actor', label: 'Actor', placeholder: 'User or key ID' },
+    { name: 'actor', label: 'Actor', placeholder: 'User or key' },
     { name: 'about', label: 'About tenant', placeholder: 'All' },
-    { name: 'action', label: 'Action', placeholder: '/keys' },
+    { name: 'action', label: 'Action', placeholder: 'revoke' },
+    { name: 'object', label: 'Object', placeholder: 'Name of a key' },
   ];
   const LIMIT = 200;
 
@@ -32,6 +33,7 @@
       actor: term('actor'),
       tenant: term('about'),
       action: term('action'),
+      object: term('object'),
       limit: LIMIT,
     }),
   );
@@ -59,27 +61,30 @@
   <ScrollArea label="Audit entries" isCard>
     <table>
       <thead>
-        <tr><th>Time</th><th>Actor</th><th>Action</th><th>Tenant</th><th>Status</th><th>Node</th></tr>
+        <tr>
+          <th>Time</th><th>Actor</th><th>Action</th><th>Object</th><th>Tenant</th><th>Status</th><th>Node</th>
+        </tr>
       </thead>
       <tbody>
         {#each data.entries as entry, index (index)}
           <tr>
             <td class="time">{localTime(Date.parse(entry.time) / 1000)}</td>
             <td>
-              {entry.who}
-              <div class="quiet">{entry.from}</div>
+              {entry.keyName || entry.who}
+              <div class="quiet">{entry.keyName ? `${entry.who}, ` : ''}{entry.from}</div>
             </td>
-            <td class="mono action">
-              {entry.what}
-              <div class="quiet">{entry.with}</div>
+            <td class="action">
+              {entry.action || entry.what}
+              <div class="quiet mono">{entry.action ? entry.what : ''} {entry.with}</div>
             </td>
-            <td>{entry.tenant ?? ''}</td>
+            <td class="object">{entry.object ?? ''}</td>
+            <td>{entry.tenant?.replaceAll('|', ', ') ?? ''}</td>
             <td>
               {#if entry.status}<span class={['tag', { bad: entry.status >= 400 }]}>{entry.status}</span>{/if}
             </td>
             <td>{entry.node}</td>
           </tr>
-        {:else}<tr><td colspan="6">No entry matches in this time range.</td></tr>{/each}
+        {:else}<tr><td colspan="7">No entry matches in this time range.</td></tr>{/each}
       </tbody>
     </table>
   </ScrollArea>
@@ -99,6 +104,11 @@
     white-space: nowrap;
   }
   .action {
+    overflow-wrap: anywhere;
+  }
+
+  .object {
+    min-width: 120px;
     overflow-wrap: anywhere;
   }
 </style>

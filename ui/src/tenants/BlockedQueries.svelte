@@ -2,16 +2,20 @@
 <script lang="ts">
   import type { BlockedQueryReport, TenantReport } from '#api';
   import { get, post, describeError } from '../api/client';
+  import { isConflict } from '../api/conditional';
+  import { Action } from '../components/action.svelte';
+  import Field from '../components/Field.svelte';
+  import Form from '../components/Form.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
-  import { isConflict } from './conflict';
 
   const EMPTY: BlockedQueryReport = { pattern: '', isRegex: false, reason: '' };
 
   let rules = $state.raw<BlockedQueryReport[]>([]);
   let draft = $state({ ...EMPTY });
   let errorMessage = $state('');
+  const unblocking = new Action();
 
   async function load(): Promise<void> {
     try {
@@ -37,22 +41,16 @@
     try {
       rules = (await post<TenantReport>(`api/v1/admin/blocked_queries/${action}`, parameters)).data
         .blockedQueries;
-      errorMessage = '';
     } catch (error) {
-      errorMessage = describeError(error);
       if (isConflict(error)) await load();
+      throw error;
     }
-  }
-
-  async function block(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
-    await change('add', draft);
-    if (!errorMessage) draft = { ...EMPTY };
   }
 </script>
 
 <h2>Blocked queries</h2>
 {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+{#if unblocking.error}<Notice kind="bad">{unblocking.error.message}</Notice>{/if}
 {#if rules.length}
   <ScrollArea label="Blocked queries" isCard>
     <table>
@@ -65,16 +63,30 @@
             <td class="mono">{rule.pattern}</td>
             <td>{rule.isRegex ? 'regex' : 'exact'}</td>
             <td>{rule.reason}</td>
-            <td><button class="small" onclick={() => change('remove', rule)}>Unblock</button></td>
+            <td>
+              <button class="small" onclick={() => unblocking.run(() => change('remove', rule))}>
+                Unblock
+              </button>
+            </td>
           </tr>
         {/each}
       </tbody>
     </table>
   </ScrollArea>
 {/if}
-<form class="row" onsubmit={block}>
-  <input class="mono" bind:value={draft.pattern} aria-label="Query to block" placeholder="Query" required />
-  <input bind:value={draft.reason} aria-label="Reason" placeholder="Reason" required />
+<Form
+  action="Block query"
+  onsubmit={() => change('add', draft)}
+  onsaved={() => (draft = { ...EMPTY })}
+  isChanged={draft.pattern !== ''}
+>
+  <Field
+    label="Query to block"
+    name={draft.isRegex ? 'regex' : 'query'}
+    class="mono"
+    bind:value={draft.pattern}
+    required
+  />
   <label class="row"><input type="checkbox" bind:checked={draft.isRegex} /> Regular expression</label>
-  <button>Block query</button>
-</form>
+  <Field label="Reason" name="reason" bind:value={draft.reason} required />
+</Form>

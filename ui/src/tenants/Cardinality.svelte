@@ -3,12 +3,12 @@
 -->
 <script lang="ts">
   import type { CardinalityReport, UnusedReport } from '#api';
-  import { get, describeError } from '../api/client';
+  import { ApiError, get, describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
-  import { aggregateWithout, countBy, dropMetrics } from './cardinality';
+  import { aggregateWithout, countBy } from './cardinality';
 
   const ROWS_MAX = 20;
   /**
@@ -37,6 +37,10 @@
     <b>{data.series.toLocaleString('en')}</b> active series{#if data.seriesMax}, out of a limit of {data.seriesMax.toLocaleString(
         'en',
       )}{/if}.
+    {#if data.seriesMax && data.series > data.seriesMax}
+      The limit rejects only new series. Those that were active before it was set stay, and nodes learn of
+      each other's new series with a delay.
+    {/if}
   </p>
   {#if data.refused.metrics.length}
     <Notice kind="bad">
@@ -70,6 +74,7 @@
                 href={link('explore', {
                   q: countBy(metric, labels[0]?.name ?? 'job'),
                   view: 'table',
+                  inspect: '1',
                 })}
               >
                 {metric}
@@ -97,21 +102,19 @@
     <section class="card unused stack" aria-label="Unused metrics">
       <h2>Unused metrics</h2>
       <p>
-        {data.metrics.length} metrics have not been read by any query or rule{data.since
+        {data.metrics.length} metrics are in no dashboard, rule or SLO, and no query has read them{data.since
           ? ` since ${data.since.slice(0, 16).replace('T', ' ')}`
           : ''}. They have
         {data.metrics.reduce((sum, { count }) => sum + count, 0).toLocaleString('en')} series.
       </p>
-      <details>
-        <summary>
-          Relabeling rule to drop the {Math.min(20, data.metrics.length)} largest unused metrics
-        </summary>
-        <pre>{dropMetrics(data.metrics.slice(0, 20).map(({ name }) => name))}</pre>
-      </details>
+      <p><a href={link('tenants/cost')}>Review and drop them under Cost</a></p>
     </section>
   {/if}
 {:catch error}
-  <Notice kind="warn">Cannot list the unused metrics: {describeError(error)}</Notice>
+  <!-- A key with selectors cannot know all readers. -->
+  {#if !(error instanceof ApiError && error.status === 403)}
+    <Notice kind="warn">Cannot list the unused metrics: {describeError(error)}</Notice>
+  {/if}
 {/await}
 
 <style>

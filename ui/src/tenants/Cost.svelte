@@ -3,12 +3,15 @@
   import Pencil from '@lucide/svelte/icons/pencil';
   import type { AggregationRules, RecommendationsReport } from '#api';
   import { describeError, get } from '../api/client';
+  import { Action } from '../components/action.svelte';
+  import Dialog from '../components/Dialog.svelte';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
+  import YamlEditor from '../components/YamlEditor.svelte';
   import { session } from '../session.svelte';
   import { formatDuration } from '../time.svelte';
-  import IngestDialog from './IngestDialog.svelte';
+  import { type IngestChange, readIngest, writeIngest } from './ingest';
   import Recommendations from './Recommendations.svelte';
 
   const load = () => ({
@@ -17,8 +20,27 @@
   });
   let requests = $state.raw(load());
   let isEditing = $state(false);
+  let applied = $state.raw<IngestChange>();
+  const undoing = new Action();
+
+  function reload(change?: IngestChange): void {
+    isEditing = false;
+    applied = change;
+    requests = load();
+  }
+
+  const undo = ({ before, after }: IngestChange) =>
+    undoing.run(async () => (await writeIngest(before, after)) && reload());
 </script>
 
+{#if applied}
+  <Notice kind="good">
+    The recommendations are applied. Undo restores the ingest settings, but not the samples that were dropped
+    meanwhile.
+    <button class="small" onclick={() => undo(applied!)}>Undo</button>
+  </Notice>
+{/if}
+{#if undoing.error}<Notice kind="bad">{undoing.error.message}</Notice>{/if}
 <div class="row spread">
   <h2>Aggregation rules</h2>
   {#if session.caller?.operates}
@@ -63,15 +85,19 @@
   <Loading />
 {:then { data }}
   {#if data.recommendations.length}
-    <Recommendations report={data} onapplied={() => (requests = load())} />
+    <Recommendations report={data} onapplied={reload} />
   {:else}<Notice kind="good">No more series can be saved without changing query results.</Notice>{/if}
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
 
 {#if isEditing}
-  <IngestDialog
-    onclose={() => (isEditing = false)}
-    onsaved={() => ([isEditing, requests] = [false, load()])}
-  />
+  <Dialog title="Ingest settings" isWide onclose={() => (isEditing = false)}>
+    <YamlEditor
+      label="Relabeling and aggregation rules (YAML)"
+      read={readIngest}
+      write={writeIngest}
+      ondone={() => reload()}
+    />
+  </Dialog>
 {/if}

@@ -5,10 +5,12 @@
   import ScrollArea from '../components/ScrollArea.svelte';
   import { session } from '../session.svelte';
   import { localTime } from '../time.svelte';
+  import type { IngestChange } from './ingest';
   import PreviewDialog from './PreviewDialog.svelte';
   import { describeSaving } from './recommendations';
 
-  let { report, onapplied }: { report: RecommendationsReport; onapplied: () => void } = $props();
+  let { report, onapplied }: { report: RecommendationsReport; onapplied: (change: IngestChange) => void } =
+    $props();
 
   const ROWS_MAX = 200;
   const shown = $derived(report.recommendations.slice(0, ROWS_MAX));
@@ -21,7 +23,7 @@
 
 <div class="row spread">
   <p>
-    The recommendations save <b>{describeSaving(report)}</b>.
+    {describeSaving(report)}
     {#if report.since}Queries are recorded since {localTime(Date.parse(report.since) / 1000)}.{/if}
     {#if !report.coversPeriod}That is less than the whole period, so only selected metrics are dropped.{/if}
   </p>
@@ -69,7 +71,7 @@
 {#if previewed}
   <PreviewDialog
     metrics={previewed}
-    onclose={(isApplied) => ((previewed = undefined), isApplied && onapplied())}
+    onclose={(applied) => ((previewed = undefined), applied && onapplied(applied))}
   />
 {/if}
 

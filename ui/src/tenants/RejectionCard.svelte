@@ -40,7 +40,9 @@
       {#each remedy.split('`') as part, index (index)}{#if index % 2}<code>
             {part}
           </code>{:else}{part}{/if}{/each}
-      {#if tab}<a href={link(tab.path, { tenant: tenant ?? undefined })}>Open {tab.name}</a>{/if}
+      {#if tab}<a href={link(tab.path, { tenant: tenant ?? undefined, setting: tab.setting })}>
+          Open {tab.name}
+        </a>{/if}
     </dd>
     {#if examples.length}
       <dt>Examples</dt>

@@ -1,35 +1,32 @@
 <!-- Ends the sessions of a user who signs in with single sign-on. -->
 <script lang="ts">
-  import { describeError, post } from '../api/client';
-  import Notice from '../components/Notice.svelte';
+  import { post } from '../api/client';
+  import Field from '../components/Field.svelte';
+  import Form from '../components/Form.svelte';
 
   let user = $state('');
   let revoked = $state('');
-  let errorMessage = $state('');
 
-  async function revoke(event: SubmitEvent): Promise<void> {
-    event.preventDefault();
+  async function revoke(): Promise<void> {
+    const name = user.trim();
     revoked = '';
-    errorMessage = '';
-    try {
-      await post('api/v1/admin/sessions/revocations', { user });
-      revoked = user;
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
+    await post('api/v1/admin/sessions/revocations', { user: name });
+    revoked = name;
   }
 </script>
 
 <h2>Sessions</h2>
-<form class="stack" onsubmit={revoke}>
-  <label class="field">
-    User to sign out
-    <input bind:value={user} required placeholder="Email address or subject" autocapitalize="off" />
-  </label>
-  <div><button>End sessions</button></div>
-  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+<Form action="End sessions" onsubmit={revoke} isChanged={false}>
+  <Field
+    label="User to sign out"
+    name="user"
+    bind:value={user}
+    required
+    placeholder="Email address or subject"
+    autocapitalize="off"
+  />
   <p class="quiet" role="status">
     {#if revoked}The sessions of {revoked} have ended.{/if}
     Users can sign in again unless you remove them at the provider.
   </p>
-</form>
+</Form>

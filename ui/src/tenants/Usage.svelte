@@ -16,9 +16,12 @@
     const range = time.range;
     const step = Math.max(STEP_MIN, stepFor(range, POINTS));
     const { data } = await fetchUsage('api/v1/usage', range, step);
-    // Drop the last step, which is still incomplete.
-    const completed = data.filter(({ until }) => Date.parse(until) <= Date.now());
-    return { usage: completed.length ? completed : data, step };
+    // The last step has only the minutes that are over.
+    const recorded = Math.floor(Date.now() / 1000 / STEP_MIN) * STEP_MIN;
+    const begun = data.filter(({ from }) => Date.parse(from) / 1000 < recorded);
+    const endOf = ({ until }: UsageReport) =>
+      Math.min(Date.parse(until) / 1000, begun.length ? recorded : Infinity);
+    return { usage: begun.length ? begun : data, step, endOf };
   });
 
   type UsageMetric = (usage: UsageReport) => number;
@@ -35,12 +38,13 @@
   ];
 
   function toColumns(
-    { usage, step }: { usage: UsageReport[]; step: number },
-    name: string,
-    metric: UsageMetric,
+    { usage, step, endOf }: Awaited<typeof result>,
+    { name, metric, isRate }: (typeof GRAPHS)[number],
   ): Columns {
-    const times = usage.map(({ until }) => Date.parse(until) / 1000);
-    const values = usage.map(metric);
+    const times = usage.map(endOf);
+    const values = usage.map(
+      (one) => metric(one) / (isRate ? Math.max(STEP_MIN, endOf(one) - Date.parse(one.from) / 1000) : 1),
+    );
     // A line needs at least two points.
     if (times.length === 1) {
       times.unshift((times[0] ?? 0) - step);
@@ -63,11 +67,11 @@
       </Notice>
     {/each}
     <div class="grid">
-      {#each GRAPHS as { title, name, metric, isRate } (title)}
-        <section class="card" aria-label={title}>
-          <h2>{title}</h2>
+      {#each GRAPHS as graph (graph.title)}
+        <section class="card" aria-label={graph.title}>
+          <h2>{graph.title}</h2>
           <Graph
-            data={toColumns(result, name, (usage) => metric(usage) / (isRate ? result.step : 1))}
+            data={toColumns(result, graph)}
             options={{ min: 0, columns: [{ fill: 0.12 }] }}
             height={170}
             onzoom={zoom}

@@ -1,5 +1,5 @@
 /** Builds the queries that the Cardinality tab links to, and the rules that it suggests. */
-import { escapeRegex, grouping, quote, selector } from '../api/promql';
+import { grouping, quote, selector } from '../api/promql';
 
 const COUNTER_NAME = /_(total|count|sum|bucket)$/;
 
@@ -16,12 +16,4 @@ export function aggregateWithout(metric: string, label: string): string {
     outputs: [${COUNTER_NAME.test(metric) ? 'total' : 'sum'}]
     keep_input: false
     keep_metric_names: true`;
-}
-
-/** The relabeling rule that drops these metrics. */
-export function dropMetrics(names: string[]): string {
-  return `metric_relabel_configs:
-  - source_labels: [__name__]
-    regex: ${JSON.stringify(names.map(escapeRegex).join('|'))}
-    action: drop`;
 }

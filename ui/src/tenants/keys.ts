@@ -39,7 +39,23 @@ export function expiryWarning(
   if (hours >= WARNING_HOURS) return undefined;
   if (hours <= 0) return { isExpired: true, text: 'expired' };
 
+  const minutes = Math.ceil(hours * 60);
+  if (minutes < 60) return { isExpired: false, text: `expires in ${formatCount(minutes, 'minute')}` };
   const left =
-    hours < 48 ? formatCount(Math.ceil(hours), 'hour') : formatCount(Math.round(hours / 24), 'day');
+    hours < 48 ? formatCount(Math.round(hours), 'hour') : formatCount(Math.round(hours / 24), 'day');
   return { isExpired: false, text: `expires in ${left}` };
+}
+
+/** The question before a revocation. `caller` is the name under which the user is signed in. */
+export function revocationQuestion(key: KeyReport, all: KeyReport[], caller?: string | null): string {
+  const operates = (one: KeyReport) =>
+    one.scopes.includes('admin') && !one.tenants && !expiryWarning(one)?.isExpired;
+  const sentences = [
+    `Revoke the API key ${key.name}? Requests that use it will be rejected. This cannot be undone.`,
+    caller === `key ${key.id}` && 'You are signed in with this key, and will be signed out.',
+    operates(key) &&
+      all.filter(operates).length === 1 &&
+      'No other key can manage keys. You may need the cluster secret to create one.',
+  ];
+  return sentences.filter(Boolean).join('\n');
 }

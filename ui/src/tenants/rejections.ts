@@ -5,9 +5,11 @@ import type { RejectionReport } from '#api';
 export const isRetried = ({ reason }: RejectionReport): boolean => reason === 'unavailable';
 
 /** The tab on which an operator can apply the remedy. */
-export function remedyTab({ reason }: RejectionReport): { path: string; name: string } | undefined {
+export function remedyTab({
+  reason,
+}: RejectionReport): { path: string; name: string; setting?: string } | undefined {
   if (reason.startsWith('key_') || ['permission_denied', 'tenants_max'].includes(reason))
     return { path: 'tenants/keys', name: 'API keys' };
-  if (reason.endsWith('_max')) return { path: 'tenants/limits', name: 'Limits' };
+  if (reason.endsWith('_max')) return { path: 'tenants/limits', name: 'Limits', setting: reason };
   return undefined;
 }

@@ -16,6 +16,7 @@ export const annotationQueries = (dashboard: Annotated): Json[] =>
   asList(dashboard.annotations?.list as Json[]).filter(
     (annotation) =>
       !annotation.builtIn &&
+      !annotation.otherSource &&
       annotation.enable !== false &&
       asObject(annotation.datasource).type !== 'grafana',
   );

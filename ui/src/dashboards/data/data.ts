@@ -1,13 +1,13 @@
 /** Runs a panel's queries and converts the results to frames. */
 import { fetchExemplars } from '../../api/exemplars';
-import { type Matrix, queryInstant, queryRange, stepFor } from '../../api/query';
+import { type Matrix, queryEvenSteps, queryInstant, queryRange, stepFor } from '../../api/query';
 import type { Exemplar } from '../../charts/exemplars';
 import type { HeatmapData, Series } from '../../charts/series';
 import { heatmapFromBuckets, heatmapFromHistograms, toColumns } from '../../charts/series';
 import { parseDuration, parseTime, type TimeRange } from '../../time.svelte';
 import { withConfig } from './fields';
 import { type Frame, framesOfSeries, tableOfSeries } from './frames';
-import { asList, kindOf, type PanelJson, type Target } from '../model/grafana';
+import { asList, isEnabled, kindOf, otherSourceNotes, type PanelJson, type Target } from '../model/grafana';
 import { applyFilters, decodeFilters } from '../model/filters';
 import { transform } from './transform';
 import { describeWildcard, interpolate, wildcardsOf, type VariableValues } from '../model/variables';
@@ -33,7 +33,13 @@ export function rangeOf(panel: PanelJson, values: VariableValues, { start, end }
   return { start: (own ?? start) - shift, end: end - shift };
 }
 
-const isEnabled = (target: Target) => Boolean(target.expr) && !target.hide;
+/** An extra point at the end would be counted twice in a total, and would make bars narrow. */
+function needsEvenSteps({ type, options, fieldConfig, transformations }: PanelJson): boolean {
+  return (
+    type === 'barchart' ||
+    /"(sum|total|count|bars)"/.test(JSON.stringify([options, fieldConfig, transformations]))
+  );
+}
 
 /** Returns a target's query with the dashboard's variables and ad hoc filters. Built-in variables remain. */
 export function queryOf({ expr = '' }: Target, values: VariableValues): Promise<string> {
@@ -59,7 +65,8 @@ export async function loadPanelData(
   }));
   const targets = allTargets.filter(isEnabled);
   const tables = targets.filter(({ format }) => format === 'table');
-  const warnings: string[] = [];
+  const warnings = otherSourceNotes(panel);
+  const querySteps = needsEvenSteps(panel) ? queryEvenSteps : queryRange;
   const queries: string[] = [];
   const exemplars: Promise<Exemplar[]>[] = [];
   let [isIncomplete, heatmap]: [boolean, HeatmapData | undefined] = [false, undefined];
@@ -83,7 +90,7 @@ export async function loadPanelData(
       exemplars.push(fetchExemplars(expr, range, signal));
     const response = isInstant
       ? await queryInstant(expr, range, signal)
-      : await queryRange(expr, range, step, signal);
+      : await querySteps(expr, range, step, signal);
     queries[index] = response.query;
     warnings.push(...response.warnings);
     isIncomplete ||= response.isIncomplete;
@@ -114,12 +121,9 @@ export async function loadPanelData(
   };
 }
 
-function toHeatmap(
-  series: Series[],
-  { start, end, step }: { start: number; end: number; step: number },
-): HeatmapData {
-  if (series.some(({ histograms }) => histograms)) return heatmapFromHistograms(series, start, end, step);
-  const columns = toColumns(series, start, end, step, []);
+function toHeatmap(series: Series[], { times }: Matrix): HeatmapData {
+  if (series.some(({ histograms }) => histograms)) return heatmapFromHistograms(series, times);
+  const columns = toColumns(series, times, []);
   if (series.every(({ metric }) => 'le' in metric)) return heatmapFromBuckets(columns);
   return heatmapFromValues(
     columns.times,

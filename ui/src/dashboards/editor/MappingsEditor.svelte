@@ -53,6 +53,7 @@
         onchange={(color) => update({ color })}
       />
       <button
+        type="button"
         class="icon"
         aria-label="Remove mapping {index + 1}"
         onclick={() => change(rows.toSpliced(index, 1))}
@@ -63,7 +64,7 @@
   {/each}
   {#if others.length}<p class="quiet">Edit the {others.length} other mappings as JSON.</p>{/if}
   <div>
-    <button class="small" onclick={() => change([...rows, { value: String(rows.length) }])}>
+    <button type="button" class="small" onclick={() => change([...rows, { value: String(rows.length) }])}>
       <Plus size={14} /> Add mapping
     </button>
   </div>

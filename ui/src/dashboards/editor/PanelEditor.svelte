@@ -4,11 +4,13 @@
   import Trash2 from '@lucide/svelte/icons/trash-2';
   import QueryField from '../../explore/QueryField.svelte';
   import Dialog from '../../components/Dialog.svelte';
+  import Form from '../../components/Form.svelte';
   import Notice from '../../components/Notice.svelte';
   import {
     asList,
     asObject,
     atPath,
+    describeOtherSource,
     type Json,
     type PanelJson,
     type Target,
@@ -65,8 +67,13 @@
 
   // svelte-ignore state_referenced_locally (the dialog keeps the panel that it was opened with)
   let draft = $state.raw<PanelJson>(panel);
-  let json = $state('');
-  let errorMessage = $state('');
+  /** The preview lags behind while a query or the JSON is being typed. */
+  let heldPreview = $state.raw<PanelJson>();
+  /** The JSON as typed, with the draft that it stands for. */
+  let typedJson = $state.raw<{ text: string; draft: PanelJson; error?: string }>();
+  const json = $derived(
+    typedJson?.draft === draft ? typedJson : { text: JSON.stringify(draft, null, 2), error: '' },
+  );
   const targets = $derived(asList(draft.targets));
   const legend = $derived(asObject(draft.options?.legend));
   const isGraph = $derived(draft.type === 'timeseries');
@@ -100,13 +107,25 @@
     set(`${FIELD}.custom.fillOpacity`, isStacked ? 30 : 0);
   }
 
-  function applyJson(): void {
+  function typeQuery(index: number, expr: string): void {
+    heldPreview ??= draft;
+    setTarget(index, { expr });
+  }
+
+  function typeJson(text: string): void {
+    heldPreview ??= draft;
     try {
-      draft = asObject(parseJson(json));
-      errorMessage = '';
+      draft = asObject(parseJson(text));
+      typedJson = { text, draft };
     } catch (error) {
-      errorMessage = `Invalid JSON: ${String(error)}`;
+      typedJson = { text, draft, error: `Invalid JSON: ${String(error)}` };
     }
+  }
+
+  const showPreview = () => (heldPreview = undefined);
+
+  function useAsPromql(index: number): void {
+    setTarget(index, { datasource: { type: 'prometheus' }, otherSource: undefined });
   }
 </script>
 
@@ -144,149 +163,166 @@
   isChanged={draft !== panel}
   {onclose}
 >
-  <div class="stack">
-    <div class="preview"><Panel panel={draft} {values} annotations={[]} /></div>
-    <div class="row">
-      <label class="field">
-        Title <input value={draft.title ?? ''} oninput={(event) => set('title', event.currentTarget.value)} />
-      </label>
-      {@render select('Visualization', TYPES, draft.type ?? '', setType)}
-      <label class="field">
-        Description <input
-          value={draft.description ?? ''}
-          onchange={(event) => set('description', event.currentTarget.value)}
-        />
-      </label>
-      <RepeatSelect {values} repeat={draft.repeat} onchange={(name) => set('repeat', name)} />
-    </div>
-    {#if draft.type === 'text'}
-      <label class="field">
-        Text (Markdown)
-        <textarea
-          rows="8"
-          value={String(asObject(draft.options).content ?? '')}
-          oninput={(event) =>
-            (draft = { ...draft, options: { mode: 'markdown', content: event.currentTarget.value } })}
-        ></textarea>
-      </label>
-    {:else}
-      {#each targets as target, index (index)}
-        <div class="row query">
-          <QueryField
-            text={target.expr ?? ''}
-            label="Query {index + 1}"
-            onrun={(expr) => setTarget(index, { expr })}
-            runsOnBlur
-          />
-          <input
-            aria-label="Legend of query {index + 1}"
-            placeholder={'Legend: {{instance}}'}
-            value={target.legendFormat ?? ''}
-            onchange={(event) => setTarget(index, { legendFormat: event.currentTarget.value })}
-          />
-          <button
-            class="icon"
-            aria-label="Remove query {index + 1}"
-            onclick={() => (draft = { ...draft, targets: targets.filter((_, other) => other !== index) })}
-          >
-            <Trash2 size={15} />
-          </button>
-        </div>
-      {/each}
-      <div class="row">
-        <button
-          class="small"
-          onclick={() =>
-            (draft = {
-              ...draft,
-              targets: [...targets, { ...targets[0], refId: nextRefId(), expr: '', legendFormat: undefined }],
-            })}
-        >
-          <Plus size={14} /> Add query
-        </button>
-        <span class="quiet">Press Enter to run a query.</span>
-      </div>
+  <div class="preview"><Panel panel={heldPreview ?? draft} {values} annotations={[]} /></div>
+  <Form action="Done" onsubmit={() => onsave(draft)} canSubmit={!json.error}>
+    <!-- A change of a field would replace the invalid JSON. -->
+    <div class="stack" inert={Boolean(json.error)} onfocusout={showPreview}>
       <div class="row">
         <label class="field">
-          Unit <input
-            list="units"
-            size="10"
-            value={valueAt(`${FIELD}.unit`)}
-            onchange={(event) => set(`${FIELD}.unit`, event.currentTarget.value)}
+          Title <input
+            value={draft.title ?? ''}
+            oninput={(event) => set('title', event.currentTarget.value)}
           />
         </label>
-        <datalist id="units">
-          {#each UNITS as unit (unit)}<option value={unit}></option>{/each}
-        </datalist>
-        {@render number('Min', 'min')}
-        {@render number('Max', 'max')}
-        {@render number('Decimals', 'decimals')}
-        {@render select('Colours', SCHEMES, valueAt(`${FIELD}.color.mode`), (mode) =>
-          set(`${FIELD}.color`, mode ? { mode, fixedColor: 'blue' } : undefined),
-        )}
-        {#if valueAt(`${FIELD}.color.mode`) === 'fixed'}
-          <ColourSelect
-            label="Colour"
-            colour={valueAt(`${FIELD}.color.fixedColor`)}
-            onchange={(colour) => set(`${FIELD}.color.fixedColor`, colour)}
+        {@render select('Visualization', TYPES, draft.type ?? '', setType)}
+        <label class="field">
+          Description <input
+            value={draft.description ?? ''}
+            onchange={(event) => set('description', event.currentTarget.value)}
           />
-        {/if}
-        {#if isGraph}
-          {@render select(
-            'Legend',
-            LEGENDS,
-            legend.showLegend === false ? 'hidden' : String(legend.placement ?? 'bottom'),
-            (place) =>
-              set('options.legend', {
-                ...legend,
-                showLegend: place !== 'hidden',
-                placement: place === 'right' ? 'right' : 'bottom',
-              }),
-          )}
-          <label class="row">
+        </label>
+        <RepeatSelect {values} repeat={draft.repeat} onchange={(name) => set('repeat', name)} />
+      </div>
+      {#if draft.type === 'text'}
+        <label class="field">
+          Text (Markdown)
+          <textarea
+            rows="8"
+            value={String(asObject(draft.options).content ?? '')}
+            oninput={(event) =>
+              (draft = { ...draft, options: { mode: 'markdown', content: event.currentTarget.value } })}
+          ></textarea>
+        </label>
+      {:else}
+        {#each targets as target, index (index)}
+          <div class="row query">
+            <QueryField
+              text={target.expr ?? ''}
+              label="Query {index + 1}"
+              onchange={(expr) => typeQuery(index, expr)}
+              onrun={showPreview}
+            />
             <input
-              type="checkbox"
-              checked={valueAt(`${FIELD}.custom.stacking.mode`) === 'normal'}
-              onchange={(event) => setStacked(event.currentTarget.checked)}
-            /> Stacked
+              aria-label="Legend of query {index + 1}"
+              placeholder={'Legend: {{instance}}'}
+              value={target.legendFormat ?? ''}
+              onchange={(event) => setTarget(index, { legendFormat: event.currentTarget.value })}
+            />
+            <button
+              type="button"
+              class="icon"
+              aria-label="Remove query {index + 1}"
+              onclick={() => (draft = { ...draft, targets: targets.filter((_, other) => other !== index) })}
+            >
+              <Trash2 size={15} />
+            </button>
+          </div>
+          {#if target.otherSource}
+            <Notice kind="warn">
+              {describeOtherSource(target.otherSource)}
+              <button type="button" class="small" onclick={() => useAsPromql(index)}>Run it as PromQL</button>
+            </Notice>
+          {/if}
+        {/each}
+        <div class="row">
+          <button
+            type="button"
+            class="small"
+            onclick={() =>
+              (draft = {
+                ...draft,
+                targets: [
+                  ...targets,
+                  { ...targets[0], refId: nextRefId(), expr: '', legendFormat: undefined },
+                ],
+              })}
+          >
+            <Plus size={14} /> Add query
+          </button>
+          <span class="quiet">Press Enter to run a query.</span>
+        </div>
+        <div class="row">
+          <label class="field">
+            Unit <input
+              list="units"
+              size="10"
+              value={valueAt(`${FIELD}.unit`)}
+              onchange={(event) => set(`${FIELD}.unit`, event.currentTarget.value)}
+            />
           </label>
-        {:else if ['stat', 'gauge', 'bargauge', 'piechart'].includes(draft.type ?? '')}
-          {@render select(
-            'Calculation',
-            CALCULATIONS,
-            valueAt('options.reduceOptions.calcs') || 'lastNotNull',
-            (name) => set('options.reduceOptions.calcs', [name]),
+          <datalist id="units">
+            {#each UNITS as unit (unit)}<option value={unit}></option>{/each}
+          </datalist>
+          {@render number('Min', 'min')}
+          {@render number('Max', 'max')}
+          {@render number('Decimals', 'decimals')}
+          {@render select('Colours', SCHEMES, valueAt(`${FIELD}.color.mode`), (mode) =>
+            set(`${FIELD}.color`, mode ? { mode, fixedColor: 'blue' } : undefined),
           )}
-        {/if}
-      </div>
-      <div class="lists">
-        <ThresholdsEditor
-          thresholds={asObject(atPath(draft, `${FIELD}.thresholds`))}
-          onchange={setThresholds}
-        />
-        {#if !isGraph}<MappingsEditor
-            mappings={asList(atPath(draft, `${FIELD}.mappings`) as Json[])}
-            onchange={(mappings) => set(`${FIELD}.mappings`, mappings)}
-          />{/if}
-      </div>
-    {/if}
-    <details ontoggle={() => (json = JSON.stringify(draft, null, 2))}>
-      <summary>Edit as JSON</summary>
-      <textarea class="mono" rows="14" aria-label="Panel JSON" bind:value={json}></textarea>
-      <button class="small" onclick={applyJson}>Apply JSON</button>
-    </details>
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    <div class="row">
-      <button class="primary" onclick={() => onsave(draft)}>Done</button><button onclick={onclose}>
-        Cancel
-      </button>
+          {#if valueAt(`${FIELD}.color.mode`) === 'fixed'}
+            <ColourSelect
+              label="Colour"
+              colour={valueAt(`${FIELD}.color.fixedColor`)}
+              onchange={(colour) => set(`${FIELD}.color.fixedColor`, colour)}
+            />
+          {/if}
+          {#if isGraph}
+            {@render select(
+              'Legend',
+              LEGENDS,
+              legend.showLegend === false ? 'hidden' : String(legend.placement ?? 'bottom'),
+              (place) =>
+                set('options.legend', {
+                  ...legend,
+                  showLegend: place !== 'hidden',
+                  placement: place === 'right' ? 'right' : 'bottom',
+                }),
+            )}
+            <label class="row">
+              <input
+                type="checkbox"
+                checked={valueAt(`${FIELD}.custom.stacking.mode`) === 'normal'}
+                onchange={(event) => setStacked(event.currentTarget.checked)}
+              /> Stacked
+            </label>
+          {:else if ['stat', 'gauge', 'bargauge', 'piechart'].includes(draft.type ?? '')}
+            {@render select(
+              'Calculation',
+              CALCULATIONS,
+              valueAt('options.reduceOptions.calcs') || 'lastNotNull',
+              (name) => set('options.reduceOptions.calcs', [name]),
+            )}
+          {/if}
+        </div>
+        <div class="lists">
+          <ThresholdsEditor
+            thresholds={asObject(atPath(draft, `${FIELD}.thresholds`))}
+            onchange={setThresholds}
+          />
+          {#if !isGraph}<MappingsEditor
+              mappings={asList(atPath(draft, `${FIELD}.mappings`) as Json[])}
+              onchange={(mappings) => set(`${FIELD}.mappings`, mappings)}
+            />{/if}
+        </div>
+      {/if}
     </div>
-  </div>
+    <details>
+      <summary>Edit as JSON</summary>
+      <textarea
+        class="mono"
+        rows="14"
+        aria-label="Panel JSON"
+        bind:value={() => json.text, typeJson}
+        onblur={showPreview}></textarea>
+    </details>
+    {#if json.error}<Notice kind="bad">{json.error}</Notice>{/if}
+  </Form>
 </Dialog>
 
 <style>
   .preview {
     height: 240px;
+    margin-bottom: 12px;
   }
   .query :global(.field) {
     flex-basis: 280px;

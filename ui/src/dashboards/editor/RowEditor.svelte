@@ -1,6 +1,8 @@
 <!-- Dialog that edits a row, which groups the panels below it. -->
 <script lang="ts">
   import Dialog from '../../components/Dialog.svelte';
+  import Field from '../../components/Field.svelte';
+  import Form from '../../components/Form.svelte';
   import type { PanelJson } from '../model/grafana';
   import type { VariableValues } from '../model/variables';
   import RepeatSelect from './RepeatSelect.svelte';
@@ -19,12 +21,11 @@
 </script>
 
 <Dialog title={panel.id === undefined ? 'New row' : 'Edit row'} {onclose}>
-  <form class="stack" onsubmit={(event) => (event.preventDefault(), onsave({ ...panel, ...draft }))}>
-    <label class="field">Title <input bind:value={draft.title} required /></label>
+  <Form action="Done" onsubmit={() => onsave({ ...panel, ...draft })}>
+    <Field label="Title" name="title" bind:value={draft.title} required pattern=".*\S.*" />
     <label class="row">
       <input type="checkbox" bind:checked={draft.collapsed} /> Collapsed when the dashboard opens
     </label>
     <RepeatSelect {values} repeat={draft.repeat} onchange={(name) => (draft.repeat = name)} />
-    <button class="primary">Done</button>
-  </form>
+  </Form>
 </Dialog>

@@ -2,6 +2,7 @@
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
   import Dialog from '../../components/Dialog.svelte';
+  import Form from '../../components/Form.svelte';
   import Notice from '../../components/Notice.svelte';
   import { route } from '../../router.svelte';
   import { time } from '../../time.svelte';
@@ -33,7 +34,7 @@
 </script>
 
 <Dialog title="Dashboard settings" isWide isChanged={Object.keys(changes).length > 0} {onclose}>
-  <form class="stack" onsubmit={(event) => (event.preventDefault(), repeated || onsave(changes))}>
+  <Form action="Done" onsubmit={() => onsave(changes)} canSubmit={!repeated}>
     <label class="field">
       Description <input
         value={draft.description ?? ''}
@@ -87,8 +88,5 @@
       </button>
     </div>
     {#if repeated}<Notice kind="bad">Two variables are named {repeated.name}.</Notice>{/if}
-    <div class="row">
-      <button class="primary">Done</button><button type="button" onclick={onclose}>Cancel</button>
-    </div>
-  </form>
+  </Form>
 </Dialog>

@@ -49,6 +49,7 @@
             change(steps.with(index, { ...step, value: Number(event.currentTarget.value) }))}
         />
         <button
+          type="button"
           class="icon"
           aria-label="Remove threshold {index}"
           onclick={() => change(steps.toSpliced(index, 1))}
@@ -58,7 +59,7 @@
       {:else}<span class="quiet">below all thresholds</span>{/if}
     </div>
   {/each}
-  <div><button class="small" onclick={add}><Plus size={14} /> Add threshold</button></div>
+  <div><button type="button" class="small" onclick={add}><Plus size={14} /> Add threshold</button></div>
 </fieldset>
 
 <style>

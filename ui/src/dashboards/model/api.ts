@@ -15,7 +15,8 @@ const path = (uid: string) => `api/v1/dashboards/${encodeURIComponent(uid)}`;
 /** Returns the dashboards in the order of their titles. */
 export async function listDashboards(): Promise<DashboardSummary[]> {
   const { dashboards } = (await get<DashboardList>('api/v1/dashboards')).data;
-  return dashboards.sort((a, b) => a.title.localeCompare(b.title, 'en', { numeric: true }));
+  const named = dashboards.map((one) => ({ ...one, title: one.title.trim() || one.uid }));
+  return named.sort((a, b) => a.title.localeCompare(b.title, 'en', { numeric: true }));
 }
 
 /** Returns the deleted dashboards, the most recent first. */
@@ -85,12 +86,12 @@ export async function saveDashboard(
 /** Saves a dashboard under a new uid. */
 export const saveCopy = (dashboard: DashboardJson) => importCopy(new Blob([JSON.stringify(dashboard)]));
 
-/** Returns the version that someone else has saved since `basedOn`, if that caused the error. Else throws it. */
+/** Returns the version that someone else has saved or deleted since `basedOn`, if that caused the error. Else throws it. */
 export async function conflictOf(error: unknown, uid: string, basedOn: number): Promise<DashboardVersion> {
   if (!(error instanceof ApiError) || error.status !== 409) throw error;
 
   const [current] = await fetchVersions(uid);
-  if (!current || current.isDeleted || current.version === basedOn) throw error;
+  if (!current || (current.isDeleted && !basedOn) || current.version === basedOn) throw error;
   return current;
 }
 
@@ -101,5 +102,9 @@ export const newDashboard = (title: string): DashboardJson => ({
   time: { from: 'now-1h', to: 'now' },
   schemaVersion: 39,
 });
+
+/** `crypto.randomUUID` needs HTTPS. */
+export const newUid = (): string =>
+  Array.from(crypto.getRandomValues(new Uint32Array(4)), (word) => word.toString(16)).join('');
 
 export const deleteDashboard = (uid: string) => sendJson('DELETE', path(uid));

@@ -5,7 +5,7 @@ import { expandRows, nestCollapsedRows } from './layout';
 const STEPS_MAX = 200;
 
 export class Draft {
-  #original: DashboardJson | undefined;
+  #original = $state.raw<DashboardJson>();
   #steps: DashboardJson[];
   #position = $state(0);
   #lastField: string | undefined;
@@ -47,6 +47,11 @@ export class Draft {
     this.#steps = [...earlier.slice(-STEPS_MAX), { ...this.dashboard, ...changes }];
     this.#position = this.#steps.length - 1;
     this.#lastField = field;
+  }
+
+  /** Makes a step the one that is stored. */
+  markSaved(dashboard: DashboardJson): void {
+    this.#original = dashboard;
   }
 
   undo(): void {

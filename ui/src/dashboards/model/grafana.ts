@@ -18,6 +18,8 @@ export interface Target {
   interval?: string;
   intervalFactor?: number;
   datasource?: unknown;
+  /** The server sets it to the type of a data source that does not use PromQL. */
+  otherSource?: string;
 }
 
 export interface Transformation {
@@ -138,6 +140,19 @@ const KINDS: Record<string, PanelKind> = {
 export function kindOf(panel: PanelJson): PanelKind {
   const kind = KINDS[panel.type ?? ''];
   return kind ?? (panel.targets?.some(({ expr }) => expr) ? 'graph' : 'unknown');
+}
+
+/** Whether a query is run. */
+export const isEnabled = ({ expr, hide, otherSource }: Target): boolean =>
+  Boolean(expr) && !hide && !otherSource;
+
+export const describeOtherSource = (kind: unknown): string =>
+  `Queries for ${kind} are not supported, only PromQL.`;
+
+/** Says which queries of a panel are not run, because they belong to other data sources. */
+export function otherSourceNotes({ targets }: PanelJson): string[] {
+  const kinds = asList(targets).flatMap(({ otherSource, hide }) => (!hide && otherSource) || []);
+  return [...new Set(kinds)].map(describeOtherSource);
 }
 
 export const isKnownType = (panel: PanelJson) => (panel.type ?? '') in KINDS;

@@ -5,7 +5,7 @@ import { expandQuery } from '../../api/query';
 import { seriesName, type Series } from '../../charts/series';
 import type { TimeRange } from '../../time.svelte';
 import { encodeFilter, type Filter } from './filters';
-import { asList, asObject, asStrings, regexOf, type VariableJson } from './grafana';
+import { asList, asObject, asStrings, describeOtherSource, regexOf, type VariableJson } from './grafana';
 import { interpolate, type Variable, type VariableValues } from './variables';
 
 /** Further options are found by searching on the server. */
@@ -110,6 +110,8 @@ async function queriedOptions(
   range: TimeRange,
   pattern?: string,
 ): Promise<Options> {
+  if (json.otherSource) throw new Error(describeOtherSource(json.otherSource));
+
   const found = await runQuery(interpolate(queryText(json), values), range, pattern);
   const texts = new Map<string, string>();
   const matching = filterOptions(found.options, interpolate(json.regex ?? '', values, 'regex'), texts);

@@ -4,7 +4,7 @@ import { stepFor } from '../../api/query';
 import { formatDuration, parseDuration, type TimeRange } from '../../time.svelte';
 import { asStrings, type VariableJson } from './grafana';
 import { findOptions, loadOptions, queryText } from './options';
-import { ALL, isFixed, referencesOf, type Variable, type VariableValues } from './variables';
+import { ALL, isFixed, referencesOf, textOf, type Variable, type VariableValues } from './variables';
 
 type UrlValues = (name: string) => string[];
 
@@ -137,4 +137,17 @@ export function parametersOfDefaults(values: VariableValues, fromUrl: UrlValues)
     !fromUrl(variable.json.name).length;
   const implicit = Object.values(values).filter(isImplicit);
   return Object.fromEntries(implicit.map(({ json, selected }) => [`var-${json.name}`, selected]));
+}
+
+/** Makes the selected values the ones with which the dashboard opens. */
+export function withSelection(list: VariableJson[], values: VariableValues = {}): VariableJson[] {
+  return list.map((json) => {
+    const variable = values[json.name];
+    const isSelectable = ['query', 'custom', 'interval', 'textbox'].includes(json.type);
+    if (!isSelectable || !variable?.selected.length || variable.error) return json;
+
+    const form = (items: string[]) => (json.multi ? items : items[0]);
+    const texts = variable.selected.map((value) => textOf(variable, value));
+    return { ...json, current: { value: form(variable.selected), text: form(texts) } };
+  });
 }

@@ -39,6 +39,22 @@ export const listsAll = ({ json, selected }: Variable) => selected.includes(ALL)
 export const referencesOf = (text: string): string[] =>
   [...text.matchAll(REFERENCE)].map((match) => match[1] ?? match[2] ?? match[4] ?? '');
 
+/** Returns the mistakes with variables that could make a query's result empty. */
+export function variableHints(query: string, values: VariableValues): string[] {
+  // Built-in variables begin with two underscores, and references to capture groups with a digit.
+  const unknown = referencesOf(query).filter(
+    (name) => !/^(__|\d)/.test(name) && !Object.hasOwn(values, name),
+  );
+  const equalities = [...query.matchAll(/[\w"]\s*=\s*("[^"]*"|'[^']*')/g)].flatMap(([, value = '']) =>
+    referencesOf(value),
+  );
+  const lists = equalities.filter((name) => values[name]?.json?.multi || values[name]?.json?.includeAll);
+  return [
+    ...unknown.map((name) => `The query uses $${name}, but the dashboard has no such variable.`),
+    ...lists.map((name) => `$${name} can have several values, so the query needs =~ instead of = before it.`),
+  ];
+}
+
 /** The variables whose "All" has too many values to be listed in this query, so that a wildcard replaces them. */
 export function wildcardsOf(text: string, values: VariableValues): string[] {
   const sizes = new Map<string, number>();

@@ -75,10 +75,10 @@
     display: flex;
     flex-direction: column;
     align-items: center;
-    justify-content: center;
+    justify-content: safe center;
     height: 100%;
     border-radius: 7px;
-    overflow: hidden;
+    overflow: hidden auto;
   }
 
   .titled {
@@ -105,7 +105,10 @@
     flex: none;
     font-size: min(var(--value-size, 44px), var(--height), var(--room) / var(--widest));
     line-height: 1.15;
-    white-space: nowrap;
+    /* The browser's minimum font size may exceed the one that fits. */
+    max-width: 100%;
+    overflow-wrap: anywhere;
+    text-align: center;
   }
 
   /* The text colour keeps the contrast of any configured colour high. */
@@ -122,7 +125,7 @@
     max-width: 100%;
     padding: 0 4px;
     color: var(--quiet);
-    font-size: var(--title-size, 12px);
+    font-size: min(var(--title-size, 12px), max(12px, 30cqh));
     overflow: hidden;
     text-overflow: ellipsis;
     white-space: nowrap;
