@@ -25,6 +25,9 @@ const OFFLINE_FLAGS = [
 const NO_GPU = '--disable-gpu';
 /** Beside other tests, the browser may get only a sixth of a core. */
 export const ACTION_TIMEOUT_MS = 60_000;
+/** Long enough for the second click of a double click to arrive before the response. */
+const LATENCY_MS = 150;
+export const POLL = { timeout: ACTION_TIMEOUT_MS, interval: 250 };
 
 let browser: Browser | undefined;
 afterAll(() => browser?.close());
@@ -51,7 +54,7 @@ async function runAxe(page: Page): Promise<axe.Result[]> {
 }
 
 export async function newSession(
-  options: { width?: number; height?: number; credential?: string; expectedError?: RegExp } = {},
+  options: { width?: number; height?: number; hasLatency?: boolean; expectedError?: RegExp } = {},
 ): Promise<BrowserSession> {
   const executablePath = BROWSER_PATHS.find(existsSync);
   if (!executablePath)
@@ -60,9 +63,13 @@ export async function newSession(
     );
   browser ??= await chromium.launch({ executablePath, args: [...OFFLINE_FLAGS, NO_GPU] });
   const viewport = { width: options.width ?? 1280, height: options.height ?? 860 };
-  const context = await browser.newContext({ viewport, colorScheme: 'light' });
+  const context = await browser.newContext({ viewport, colorScheme: 'light', ignoreHTTPSErrors: true });
   context.setDefaultTimeout(ACTION_TIMEOUT_MS);
   const page = await context.newPage();
+  if (options.hasLatency) {
+    const conditions = { offline: false, latency: LATENCY_MS, downloadThroughput: -1, uploadThroughput: -1 };
+    await (await context.newCDPSession(page)).send('Network.emulateNetworkConditions', conditions);
+  }
   const errors: string[] = [];
   page.on(
     'console',

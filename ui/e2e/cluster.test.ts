@@ -1,6 +1,7 @@
 /** End-to-end tests of access control: a read-only user, and an operator who drains a node. */
 import { expect, test } from 'vitest';
-import { newSession, type BrowserSession } from './browser';
+import { api, apiData } from './actions';
+import { newSession, POLL, type BrowserSession } from './browser';
 
 async function signIn({ page }: BrowserSession, key: string): Promise<void> {
   await page.getByLabel('API key or password').fill(key);
@@ -31,18 +32,34 @@ test('a read-only key shows data and hides the controls that need other scopes',
   await close();
 });
 
-test('an operator reviews the plan and drains a node', async () => {
-  const session = await newSession();
+test('the Cluster page follows a drain as the ring does', { timeout: 300_000 }, async () => {
+  const session = await newSession({ hasLatency: true });
   const { page, open, close } = session;
   await open('');
   await signIn(session, process.env.ADMIN_KEY ?? '');
   await open('cluster');
+  // The drain begins, but no shard moves yet.
+  await api('admin/ring/pause', undefined, 'POST');
   await page.getByRole('button', { name: 'Actions for node-4' }).click();
   await page.getByRole('button', { name: /^Drain/ }).click();
   const dialog = page.getByRole('dialog', { name: 'Drain node-4' });
-  await dialog.getByText(/shard replicas will move/).waitFor();
-  await dialog.getByRole('button', { name: 'Drain node-4' }).click();
-  await page.getByRole('row', { name: /node-4.*draining.* 0 / }).waitFor({ timeout: 90_000 });
+  expect(await dialog.getByText(/shard replicas will move/).innerText()).not.toMatch(/\b0 ?(B|ms)/);
+  await dialog.getByRole('button', { name: 'Drain node-4' }).dblclick();
+
+  const row = page.getByRole('region', { name: 'Nodes' }).getByRole('row', { name: /^node-4/ });
+  const shardsOnNode = async (): Promise<number> =>
+    (await apiData('status/shards')).filter(({ slots }: { slots: string[] }) => slots.includes('node-4'))
+      .length;
+  await row.getByText('draining', { exact: true }).waitFor();
+  await page.getByRole('region', { name: 'Changes' }).getByText('node-4 started draining').waitFor();
+  expect(await shardsOnNode()).toBeGreaterThan(0);
+  expect(await page.locator('main').innerText()).not.toMatch(/\bdrained\b/);
+
+  await api('admin/ring/resume', undefined, 'POST');
+  const saysDrained = async () => /\bdrained\b/.test(await row.innerText());
+  await expect.poll(saysDrained, { ...POLL, timeout: 200_000 }).toBe(true);
+  expect(await shardsOnNode()).toBe(0);
+  await expect.poll(() => page.locator('main .notice').allInnerTexts(), POLL).toEqual([]);
   await close();
 });
 

@@ -13,14 +13,9 @@ test('a user graphs a query, zooms in and shares the link', async () => {
   await page.locator('.cm-content').click();
   await page.keyboard.type('rate(http_requests_t');
   // The list also has `http_requests_total:total` once the demo has stored its first aggregate.
-  await page
-    .getByRole('option', { selected: true })
-    .getByText('http_requests_total', { exact: true })
-    .waitFor();
-  // The editor ignores Enter while its completion list is stale, and for 75 ms after the list opens.
+  await page.getByRole('option').first().getByText('http_requests_total', { exact: true }).waitFor();
   await page.locator('.cm-tooltip-autocomplete:not(.cm-tooltip-autocomplete-disabled)').waitFor();
-  await page.waitForTimeout(200);
-  await page.keyboard.press('Enter');
+  await page.keyboard.press('Tab');
   await page.keyboard.type('[1m]');
   await page.keyboard.press('Control+Enter');
   const graph = page.getByRole('img', { name: /Graph of \d+ series/ });

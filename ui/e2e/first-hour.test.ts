@@ -1,22 +1,7 @@
 /** End-to-end tests of a new user's first tasks, on a node without any data or configuration. */
-import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
-import { expect, onTestFinished, test } from 'vitest';
-import { ACTION_TIMEOUT_MS, BASE_URL, newSession } from './browser';
-
-const POLL = { timeout: ACTION_TIMEOUT_MS, interval: 250 };
-
-/** Starts a webhook. Returns its URL and the bodies that it receives. */
-async function startWebhook(): Promise<{ url: string; received: string[] }> {
-  const received: string[] = [];
-  const server = createServer(async (request, response) => {
-    received.push(Buffer.concat(await request.toArray()).toString());
-    response.end();
-  });
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  onTestFinished(() => void server.close());
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/`, received };
-}
+import { expect, test } from 'vitest';
+import { BASE_URL, newSession, POLL } from './browser';
+import { startWebhook } from './servers';
 
 /** Sends samples of the last ten minutes, as a client would. */
 async function sendSamples(): Promise<void> {

@@ -84,7 +84,8 @@ test('forms store what was entered, and an editor keeps its draft on a conflict'
   await dialog.getByRole('button', { name: 'Save' }).click();
   await dialog.getByText('alert: Theirs').waitFor();
   expect(await stored()).toContain('Theirs');
-  await dialog.getByRole('button', { name: 'Overwrite with my draft' }).click();
+  await dialog.getByLabel('Overwrite this version').check();
+  await dialog.getByRole('button', { name: 'Save' }).click();
   await expect.poll(stored).toContain('Mine');
 
   await page.getByRole('button', { name: 'Edit' }).click();

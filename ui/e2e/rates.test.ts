@@ -1,19 +1,9 @@
 /** Rate panels of a built-in and a public dashboard, on a node without data. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Page } from 'playwright-core';
 import { expect, test } from 'vitest';
-import { api, button, choose } from './actions';
+import { api, button, choose, downloadedRows } from './actions';
 import { newSession } from './browser';
-
-async function csvOf(page: Page, panel: string): Promise<string[][]> {
-  const download = page.waitForEvent('download');
-  await choose(page, panel, 'Download CSV');
-  const lines = readFileSync(await (await download).path(), 'utf8')
-    .trim()
-    .split('\n');
-  return lines.map((line) => line.split(','));
-}
 
 test('rates are drawn without gaps at 5-second, 60-second and mixed scrape intervals', async () => {
   const now = Date.now();
@@ -42,8 +32,9 @@ test('rates are drawn without gaps at 5-second, 60-second and mixed scrape inter
     await open(`dashboards/${view}&from=${now - 900_000}&to=${now}`);
     await page.getByRole('img', { name: /Graph of/ }).waitFor();
 
-    const [, ...rows] = await csvOf(page, panel);
-    const steps = rows.slice(1).map(([time], index) => Date.parse(time!) - Date.parse(rows[index]![0]!));
+    const [, ...rows] = await downloadedRows(page, () => choose(page, panel, 'Download CSV'));
+    expect(Date.parse(rows.at(-1)![0]!), view).toBe(now);
+    const steps = rows.slice(1, -1).map(([time], index) => Date.parse(time!) - Date.parse(rows[index]![0]!));
     expect(new Set(steps).size, view).toBe(1);
     expect(steps[0]! * rows.length).toBeGreaterThan(850_000);
     for (const [, ...cells] of rows)

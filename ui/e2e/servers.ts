@@ -1,4 +1,4 @@
-/** Servers around Saturn for the end-to-end tests: a reverse proxy and OpenID providers. They end with the test. */
+/** Servers around Saturn for the end-to-end tests: a webhook, a reverse proxy and OpenID providers. They end with the test. */
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { createServer, request, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -12,6 +12,16 @@ async function serve(listener: RequestListener): Promise<string> {
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   onTestFinished(() => void server.close().closeAllConnections());
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+/** Starts a webhook. Returns its URL and the bodies that it receives. */
+export async function startWebhook(): Promise<{ url: string; received: string[] }> {
+  const received: string[] = [];
+  const url = await serve(async (incoming, outgoing) => {
+    received.push(await text(incoming));
+    outgoing.end();
+  });
+  return { url: `${url}/`, received };
 }
 
 /** Starts a proxy that serves Saturn only below a path prefix. */

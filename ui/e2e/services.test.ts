@@ -69,6 +69,22 @@ test('graphs in Explore show exemplars, and the service map shows calls', async 
   await close();
 });
 
+test('a drag that begins on an exemplar zooms', async () => {
+  const { page, open, close } = await newSession();
+  await open('explore?q=sum(rate(http_requests_total[5m]))');
+  await page
+    .getByRole('button', { name: /^Exemplar/ })
+    .last()
+    .hover();
+  await page.mouse.down();
+  const { x, y, width } = (await page.getByRole('img', { name: /Graph of/ }).boundingBox())!;
+  await page.mouse.move(x + width * 0.3, y + 100, { steps: 8 });
+  await page.mouse.up();
+  await page.waitForURL(/from=20\d\d-/);
+  expect(await page.getByRole('dialog').count()).toBe(0);
+  await close();
+});
+
 test('an SLO is created and deleted', async () => {
   const { page, open, close } = await newSession();
   await open('services');

@@ -5,12 +5,11 @@ import { statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { expect, test } from 'vitest';
-import { ACTION_TIMEOUT_MS, BASE_URL, newSession } from './browser';
+import { BASE_URL, newSession, POLL } from './browser';
 import { startRealProvider } from './servers';
 
 const { SATURNCTL = '', WEB_CONFIG = '' } = process.env;
 const DIR = dirname(WEB_CONFIG);
-const POLL = { timeout: ACTION_TIMEOUT_MS, interval: 250 };
 
 function saturnctl(...args: string[]) {
   const env = { SATURNCTL_CONFIG: join(DIR, 'saturnctl.yaml'), SATURN_ADDRESS: BASE_URL };

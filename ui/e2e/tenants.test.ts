@@ -67,8 +67,9 @@ test('an operator finds rejected samples, and a conflict keeps the draft', { tim
   await editor.fill(rule('mine'));
   await post('admin/ingest/shop', ADMIN_KEY, { text: rule('theirs') });
   await page.getByRole('button', { name: 'Save' }).click();
-  await page.getByRole('group', { name: 'Stored settings' }).getByText('theirs').waitFor();
+  await page.getByRole('group', { name: 'Stored version' }).getByText('theirs').waitFor();
   expect(await editor.inputValue()).toBe(rule('mine'));
+  await page.getByLabel('Overwrite this version').check();
   await page.getByRole('button', { name: 'Save' }).click();
   await editor.waitFor({ state: 'detached' });
 

@@ -9,6 +9,7 @@ use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, LogTolerance, NodeExporter, Prometheus, PrometheusOptions, Signal,
     eventually, now_ms,
 };
+use saturn_proto::operator::{LOOPBACK_SECRET, authorization};
 
 use crate::tools::demo;
 
@@ -68,11 +69,54 @@ async fn conformance_dashboards_of_grafana_are_drawn() -> Result<()> {
     run_on_demo(&["grafana"], &[("GRAFANA_DASHBOARDS", &dir.to_string_lossy())]).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_user_gets_notified_and_builds_dashboards_without_a_terminal() -> Result<()> {
+async fn run_on_empty_node(name: &str) -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     cluster.tolerate(LogTolerance::Warnings);
-    run_browser_tests("first-hour", &cluster.url(0), &[]).await?;
+    run_browser_tests(name, &cluster.url(0), &[("OPERATOR", &authorization(LOOPBACK_SECRET))]).await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_user_gets_notified_and_builds_dashboards_without_a_terminal() -> Result<()> {
+    run_on_empty_node("first-hour").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn graphs_end_at_the_end_of_their_range_and_agree_with_their_figures() -> Result<()> {
+    run_on_empty_node("graph-ends").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_typed_query_is_the_one_that_runs() -> Result<()> {
+    run_on_empty_node("query-editor").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forms_keep_their_input_and_submit_once() -> Result<()> {
+    run_on_empty_node("forms").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn actions_do_what_they_name_and_statuses_are_those_of_the_server() -> Result<()> {
+    run_on_empty_node("effects").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restricted_keys_and_the_audit_log_work_on_three_nodes_with_tls() -> Result<()> {
+    let extra_args = vec!["--http.allow-anonymous=false".to_owned()];
+    let options = ClusterOptions { nodes: 3, with_secret: true, extra_args, ..ClusterOptions::default() };
+    let mut cluster = Cluster::new(options)?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let certificates = cluster.dir().join("certificates");
+    cluster.saturnctl(0, &["certificate", "create", &certificates.to_string_lossy()])?;
+    cluster.enable_tls(&certificates)?;
+    cluster.restart_all().await?;
+
+    let scopes = ["--scope=read", "--scope=write", "--scope=admin", "--all-tenants"];
+    let admin = cluster.saturnctl(0, &[&["key", "create", "Ann"], &scopes[..]].concat())?;
+    let authority = certificates.join("ca.crt");
+    let environment = [("ADMIN_KEY", admin.trim()), ("NODE_EXTRA_CA_CERTS", &authority.to_string_lossy())];
+    run_browser_tests("secured", &cluster.url(2), &environment).await?;
     cluster.finish().await
 }
 
@@ -88,6 +132,31 @@ async fn regions_are_queried_and_promoted() -> Result<()> {
     }
     run_browser_tests("regions", &us.url(0), &[]).await?;
     tokio::try_join!(eu.finish(), us.finish()).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kept_demo_keeps_the_receivers_and_links_of_its_user() -> Result<()> {
+    const PATHS: [&str; 2] = ["am/api/v1/alerts", "api/v1/link_templates"];
+    let dir = tempfile::tempdir()?;
+    let client = reqwest::Client::new();
+    let read = async |url: String| client.get(url).send().await?.error_for_status()?.text().await;
+
+    let (mut demo, url) = demo::start(&dir.path().join("data"), &[]).await?;
+    for path in PATHS {
+        let edited = read(format!("{url}/{path}")).await?.replace("Logs", "Mine").replace("5s", "7s");
+        client.post(format!("{url}/{path}")).body(edited).send().await?.error_for_status()?;
+    }
+    demo.signal(Signal::Interrupt)?;
+    demo.wait_end(END_LIMIT).await?;
+    std::fs::remove_file(dir.path().join("data.log"))?;
+
+    let (mut demo, url) = demo::start(&dir.path().join("data"), &[]).await?;
+    for (path, edit) in PATHS.into_iter().zip(["group_interval: 7s", "name: Mine"]) {
+        let text = read(format!("{url}/{path}")).await?;
+        ensure!(text.contains(edit) && text.contains(&format!("{url}/demo/")), "{text}");
+    }
+    demo.signal(Signal::Interrupt)?;
+    demo.wait_end(END_LIMIT).await.map(drop)
 }
 
 async fn run_on_demo(names: &[&str], environment: &[(&str, &str)]) -> Result<()> {
