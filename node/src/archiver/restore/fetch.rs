@@ -209,7 +209,7 @@ fn record_loss(step: &mut RestoreStep, import: &Import, error: &anyhow::Error) {
 /// gaps stay, because the shard's record would otherwise list each day by itself.
 fn trim_to_samples(spans: &Range<i64>, archived: &TimeRanges) -> Option<Range<i64>> {
     let first = archived.overlapping(spans).next()?;
-    let last = archived.overlapping(spans).last()?;
+    let last = archived.overlapping(spans).next_back()?;
     Some(first.start.max(spans.start)..last.end.min(spans.end))
 }
 
