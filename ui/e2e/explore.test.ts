@@ -13,8 +13,8 @@ test('a user graphs a query, zooms in and shares the link', async () => {
   await page.locator('.cm-content').click();
   await page.keyboard.type('rate(http_requests_t');
   // The list also has `http_requests_total:total` once the demo has stored its first aggregate.
-  await page.getByRole('option').first().getByText('http_requests_total', { exact: true }).waitFor();
-  await page.locator('.cm-tooltip-autocomplete:not(.cm-tooltip-autocomplete-disabled)').waitFor();
+  const completions = page.locator('.cm-tooltip-autocomplete:not(.cm-tooltip-autocomplete-disabled)');
+  await completions.getByRole('option').first().getByText('http_requests_total', { exact: true }).waitFor();
   await page.keyboard.press('Tab');
   await page.keyboard.type('[1m]');
   await page.keyboard.press('Control+Enter');

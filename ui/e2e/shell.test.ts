@@ -2,6 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import type { Page } from 'playwright-core';
 import { beforeAll, expect, test, vi } from 'vitest';
+import { answer } from './actions';
 import { ACTION_TIMEOUT_MS, BASE_URL, newSession } from './browser';
 import { startProvider, startProxy } from './servers';
 
@@ -186,9 +187,11 @@ test('an analysis and a new rule cover the same tenants as the graph', async () 
   const saved = page.waitForRequest('**/config/v1/rules/alerts');
   await page.getByRole('button', { name: 'Create rule' }).click();
   expect((await saved).postData()).toContain('"source_tenants":["shop","payments"]');
+  // Neither tenant may read the other in a rule, so the dialog still holds its input.
+  await page.getByRole('dialog').getByRole('alert').waitFor();
 
   const analysis = page.waitForRequest('**/api/v1/changes');
-  await open('changes?q=queue_length&tenant=shop|payments');
+  await answer(page, true, () => open('changes?q=queue_length&tenant=shop|payments'));
   expect((await analysis).headers()['x-scope-orgid']).toBe('shop|payments');
   await page.context().close();
 });
