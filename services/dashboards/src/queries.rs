@@ -3,10 +3,10 @@
 use saturn_model::work;
 use serde_json::Value;
 
-use crate::json::is_empty;
+use crate::json::{is_empty, text};
 use crate::lexer::{has_variable, is_blank, is_string, is_word, pieces, variable_at};
 
-/// Words in the names of other data sources. Old dashboards have only a name, and no type.
+/// Words in the names of other data sources. Old and generated dashboards have only a name or a uid, and no type.
 const OTHER_SOURCES: [&str; 9] =
     ["loki", "influx", "elastic", "graphite", "postgres", "mysql", "tempo", "cloudwatch", "zabbix"];
 /// Words in the types of data sources that use PromQL.
@@ -14,19 +14,21 @@ const PROMQL_SOURCES: [&str; 2] = ["prometheus", "victoriametrics-"];
 
 /// The type of a data source that does not use PromQL. Variables count as Prometheus.
 pub(crate) fn other_source(source: &Value) -> Option<&str> {
-    if let Some(name) = source.as_str() {
-        let name = name.to_lowercase();
+    let kind = text(&source["type"]);
+    if kind.is_empty() {
+        let name = source.as_str().unwrap_or_else(|| text(&source["uid"])).to_lowercase();
         let is_other = |word: &&str| name.contains(*word) && !name.contains("prom");
         return OTHER_SOURCES.into_iter().find(is_other).or((name == "__expr__").then_some("__expr__"));
     }
-    let kind = source["type"].as_str()?;
     let is_promql = PROMQL_SOURCES.iter().any(|word| kind.contains(word)) && !kind.contains("logs");
-    (!is_promql && !matches!(kind, "" | "datasource" | "grafana") && !kind.starts_with('$')).then_some(kind)
+    (!is_promql && !matches!(kind, "datasource" | "grafana") && !kind.starts_with('$')).then_some(kind)
 }
 
-/// The data source of a panel's query.
+/// The data source of a panel's query. One without a type cannot overrule that of the panel.
 pub(crate) fn source_of<'a>(target: &'a Value, of_panel: &'a Value) -> &'a Value {
-    if is_empty(&target["datasource"]) { of_panel } else { &target["datasource"] }
+    let own = &target["datasource"];
+    let is_overruled = text(&own["type"]).is_empty() && other_source(of_panel).is_some();
+    if is_empty(own) || is_overruled { of_panel } else { own }
 }
 
 /// The parse error of a query that is invalid whatever values its variables have.

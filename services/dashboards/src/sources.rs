@@ -76,13 +76,16 @@ mod tests {
                 {"datasource": "Loki EU", "targets": [query]},
                 {"datasource": {"uid": "$logs"}, "targets": [query]},
                 {"datasource": {"type": "datasource"}, "targets": [{"datasource": {"type": "loki"}}]},
+                {"datasource": {"type": "loki", "uid": "x"}, "targets": [{"datasource": {"uid": "x"}}]},
+                {"datasource": {"uid": "loki"}, "targets": [query]},
+                {"datasource": {"type": "prometheus", "uid": "loki"}, "targets": [query]},
                 {"datasource": {"type": "prometheus"}, "targets": [{"otherSource": "loki"}]},
             ],
         });
         mark_other_sources(&mut dashboard);
 
         let marks = items(&dashboard["panels"]).iter().map(|panel| text(&panel["targets"][0][OTHER_SOURCE]));
-        assert_eq!(Vec::from_iter(marks), ["loki", "loki", "loki", "loki", ""]);
+        assert_eq!(Vec::from_iter(marks), ["loki", "loki", "loki", "loki", "loki", "loki", "", ""]);
         assert_eq!(dashboard["annotations"]["list"][0][OTHER_SOURCE], "loki");
     }
 }
