@@ -50,6 +50,7 @@ pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
         "/api/v1/check_dashboard",
         "Returns the import report of a dashboard without storing it.",
     )
+    .parameters(&[flag("convert", "Also returns the dashboard in Grafana's current classic schema.")])
     .json_body::<Map<String, Value>>()
     .returns::<CheckedDashboard>();
 
@@ -201,18 +202,20 @@ fn parse(body: &str) -> Result<Value, ApiError> {
     saturn_dashboards::unwrap(file).map_err(invalid)
 }
 
-fn import_report(dashboard: Value) -> Result<Report, ApiError> {
-    let report = saturn_dashboards::report(&saturn_dashboards::convert(dashboard).map_err(invalid)?);
+fn convert_and_report(dashboard: Value) -> Result<(Value, Report), ApiError> {
+    let converted = saturn_dashboards::convert(dashboard).map_err(invalid)?;
+    let report = saturn_dashboards::report(&converted);
     work::check()?;
-    Ok(report)
+    Ok((converted, report))
 }
 
 /// `POST /api/v1/check_dashboard`: returns the import report, and stores nothing.
-async fn check(TextBody(body): TextBody) -> Result<Response, ApiError> {
+async fn check(UrlParams(params): UrlParams, TextBody(body): TextBody) -> Result<Response, ApiError> {
     let dashboard = parse(&body)?;
     let (uid, title, _) = summary(&dashboard);
-    let report = import_report(dashboard)?;
-    Ok(success_of(&CheckedDashboard { uid, title, report }, &Warnings::default()))
+    let (converted, report) = convert_and_report(dashboard)?;
+    let dashboard = params.flag("convert")?.then_some(converted);
+    Ok(success_of(&CheckedDashboard { uid, title, dashboard, report }, &Warnings::default()))
 }
 
 /// `POST /api/v1/dashboards`: stores a dashboard, and returns its import report. With the parameter `version`, the
@@ -243,7 +246,7 @@ async fn set(
         let limit = format_bytes(DASHBOARD_BYTES_MAX as u64);
         return Err(ApiError::bad_data(format!("the dashboard exceeds the limit of {limit}")));
     }
-    let report = import_report(json)?;
+    let (_, report) = convert_and_report(json)?;
     let document = Document {
         version: 0,
         at: TimestampMs(0),

@@ -65,6 +65,9 @@ pub(super) struct StoredDashboard<'a> {
 pub(super) struct CheckedDashboard {
     pub(super) uid: Option<String>,
     pub(super) title: String,
+    /// The converted dashboard, with `convert=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) dashboard: Option<serde_json::Value>,
     #[serde(flatten)]
     pub(super) report: Report,
 }

@@ -8,7 +8,8 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{
-    ApiError, AuditNote, Caller, Params, Precondition, Tenant, TextBody, Warnings, parse_json, success_of,
+    ApiError, AuditNote, Caller, Params, Precondition, Tenant, TextBody, UrlParams, Warnings, parse_json,
+    success_of,
 };
 use saturn_cluster::documents::Document;
 use saturn_model::work;
@@ -79,9 +80,11 @@ pub(crate) async fn post_silence(
     Tenant(tenant): Tenant,
     audit: AuditNote,
     precondition: Precondition,
+    UrlParams(params): UrlParams,
     TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
-    let new_id = Uuid::new_v4().to_string();
+    let new_id = params.get("new_id").map_or_else(|| Ok(Uuid::new_v4()), Uuid::parse_str);
+    let new_id = new_id.map_err(|_| ApiError::parameter("new_id", "expected a UUID"))?.to_string();
     match json(&body) {
         Ok(body) => {
             let id = body["id"].as_str().filter(|id| !id.is_empty()).unwrap_or(&new_id);

@@ -90,6 +90,7 @@ pub(super) fn management() -> AlertingRoutes {
         "Creates or updates a silence. Its `ETag` is its quoted `updatedAt`.",
     )
     .parameters(&PRECONDITIONS)
+    .parameters(&[text("new_id", "A UUID for a new silence, so that a retry does not create a second one.")])
     .json_body::<PostableSilence>()
     .returns_json::<CreatedSilence>(OK);
     let expire = Endpoint::delete(SILENCE_PATH, "Expires a silence.")
