@@ -59,6 +59,7 @@ test('the Cluster page follows a drain as the ring does', { timeout: 300_000 }, 
   const saysDrained = async () => /\bdrained\b/.test(await row.innerText());
   await expect.poll(saysDrained, { ...POLL, timeout: 200_000 }).toBe(true);
   expect(await shardsOnNode()).toBe(0);
+  expect(await page.getByRole('img', { name: /^Ring of/ }).textContent()).toContain(', drained');
   await expect.poll(() => page.locator('main .notice').allInnerTexts(), POLL).toEqual([]);
   await close();
 });

@@ -122,6 +122,7 @@ test('unused metrics are those of Cost, whose pages read nothing, and applying c
   await expect.poll(unused, POLL).toEqual(['big_total']);
 
   await open('tenants/cost');
+  expect(await page.getByText('dropped only if you select it').innerText()).toMatch(/^This saves 0 of/);
   await page.getByLabel('big_total').check();
   await button(page, 'Preview 1 selected').click();
   await button(page, 'Apply').dblclick();

@@ -188,3 +188,38 @@ test('a refused limit and a duplicate rule are explained at their fields', async
   expect(await errorOf(page.getByLabel('Name', { exact: true }))).toMatch(/Choose another name/);
   await close();
 });
+
+test('a silence survives the end of its alert, and a retry after a lost response makes no second one', async () => {
+  const labels = { alertname: 'Brief' };
+  await api('/api/v2/alerts', [{ labels }]);
+  const { page, open } = await slowSession();
+  const dialog = page.getByRole('dialog');
+  await open('alerts?refresh=5s');
+  await button(page.getByRole('row', { name: /Brief/ }), 'Silence').click();
+  await type(dialog.getByLabel('Comment'), 'Retried');
+
+  await api('/api/v2/alerts', [{ labels, endsAt: new Date().toISOString() }]);
+  for (let refreshes = 0; refreshes < 3; refreshes++) await page.waitForResponse('**/alerts/notifications');
+  expect(await dialog.getByLabel('Comment').inputValue()).toBe('Retried');
+
+  await page.route(/v2\/silences\?/, (route) => route.fetch().then(() => route.abort()), { times: 1 });
+  await button(dialog, 'Silence').click();
+  await dialog.getByText('may have been saved').waitFor();
+  await button(dialog, 'Silence').click();
+  await dialog.waitFor({ state: 'detached' });
+  const silences: { comment: string }[] = JSON.parse(await api('/api/v2/silences'));
+  expect(silences.filter(({ comment }) => comment === 'Retried')).toHaveLength(1);
+  await page.context().close();
+});
+
+test('an import keeps the pasted JSON that it refuses', async () => {
+  const { page, open } = await slowSession();
+  await open('dashboards/import');
+  await page.getByText('Paste JSON instead').click();
+  const field = page.getByLabel('Dashboard JSON');
+  await type(field, '{"title": "broken",');
+  await button(page, 'Load').dblclick();
+  await page.getByText('column 19').waitFor();
+  expect(await field.inputValue()).toBe('{"title": "broken",');
+  await page.context().close();
+});

@@ -128,25 +128,34 @@ test('other data sources never run as PromQL, and mistakes with variables get a 
     panel('Chosen', 'sum(count_over_time({job="a"}[5m]))', { uid: '${logs}' }),
     panel('Renamed', 'up{job="$service"}'),
     panel('Several', 'up{job="$job"}'),
+    panel('Invalid', 'up{job=~"$job"} +* 3'),
   ];
   await api('dashboards', { uid: 'logs', title: 'Logs', schemaVersion: 39, templating: { list }, panels });
   const { page, open, close } = await slowSession();
   const sent: string[] = [];
-  page.on('request', (request) => sent.push(request.postData() ?? ''));
+  page.on('request', (request) => request.url().includes('/query') && sent.push(request.postData() ?? ''));
   await open('dashboards/logs?var-job=a&var-job=b');
   const hints = {
     Loki: 'for loki are not',
     Chosen: 'for loki are not',
     Renamed: 'no such variable',
     Several: 'needs =~',
+    Invalid: /1:19: parse error.*, in up\{job=~"\(a\|b\)"\} \+\* 3/,
   };
   for (const [name, hint] of Object.entries(hints)) {
     await page.getByRole('group', { name }).scrollIntoViewIfNeeded();
     await page.getByRole('group', { name }).getByText(hint).waitFor();
   }
-  expect(sent.join()).not.toContain('count_over_time');
 
   await button(page, 'Edit').click();
+  await button(page, 'Add panel').click();
+  await page.getByText('Edit as JSON').click();
+  await type(page.getByLabel('Panel JSON'), JSON.stringify({ ...panels[0], title: 'Pasted' }));
+  await button(page, 'Done').click();
+  await page.getByRole('group', { name: 'Pasted' }).scrollIntoViewIfNeeded();
+  await page.getByRole('group', { name: 'Pasted' }).getByText(hints.Loki).waitFor();
+  expect(sent.join()).not.toContain('count_over_time');
+
   await button(page, 'Save').click();
   await button(page, 'Edit').waitFor();
   expect((await apiData('dashboards/logs')).dashboard.templating.list[1].current.value).toEqual(['a', 'b']);

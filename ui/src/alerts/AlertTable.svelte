@@ -50,6 +50,9 @@
         fetchRuleGroups(),
         fetchNotificationStatus(),
       ]);
+      // An alert that has resolved would take its open dialog along.
+      if (hasChanges()) return;
+
       // Two rules can have the same alert.
       const all = [...unsentRows(rules.data.groups, alerts), ...alerts.map(toRow)];
       const unique = [...new Map(all.map((row) => [row.fingerprint, row])).values()];
@@ -114,8 +117,7 @@
   $effect(() => {
     void time.range;
     void refresh();
-    // An alert that has resolved would take its open dialog along.
-    return poll(() => hasChanges() || refresh(), POLL_INTERVAL_MS);
+    return poll(refresh, POLL_INTERVAL_MS);
   });
 
   /** Alertmanager's links escape the receiver as a regular expression. */

@@ -3,6 +3,7 @@
   import type { GettableAlert, GettableSilence, SilenceMatcher } from '#api';
   import { describeError } from '../api/client';
   import { isConflict } from '../api/conditional';
+  import { randomId } from '../api/random-id';
   import { seriesName, type Labels } from '../charts/series';
   import { FieldError, inField } from '../components/action.svelte';
   import Dialog from '../components/Dialog.svelte';
@@ -30,6 +31,9 @@
   const DEBOUNCE_MS = 250;
   const SHOWN_MAX = 8;
   const formatTime = (time: string) => localTime(Date.parse(time) / 1000);
+
+  /** A save that seems to fail may have been stored, and the next one must replace it. */
+  const newId = randomId();
 
   let choices = $state(matchersOf(labels ?? {}).map((matcher) => ({ matcher, isSelected: true })));
   let text = $state(silence ? formatMatchers(silence.matchers) : initialText);
@@ -81,7 +85,11 @@
   async function save(): Promise<void> {
     const startsAt = readTime('Start', start, silence?.startsAt);
     try {
-      await saveSilence({ matchers: readMatchers(), startsAt, endsAt: readEnd(startsAt), comment }, previous);
+      await saveSilence(
+        { matchers: readMatchers(), startsAt, endsAt: readEnd(startsAt), comment },
+        newId,
+        previous,
+      );
     } catch (error) {
       if (!previous || !isConflict(error)) throw error;
       const stored = (await fetchSilences()).find(({ id }) => id === silence?.id);

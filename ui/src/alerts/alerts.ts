@@ -46,12 +46,13 @@ export const fetchNotificationStatus = () => get<NotificationReport>('api/v1/ale
 /** Creates a silence, or replaces `previous` if nobody has changed that. */
 export function saveSilence(
   fields: Pick<GettableSilence, 'matchers' | 'startsAt' | 'endsAt' | 'comment'>,
+  newId: string,
   previous?: GettableSilence,
 ): Promise<unknown> {
   const createdBy = session.caller?.name || previous?.createdBy || '';
   const body = JSON.stringify({ ...fields, createdBy, id: previous?.id });
   const condition: Record<string, string> = previous ? { 'If-Match': `"${previous.updatedAt}"` } : {};
-  return send('api/v2/silences', {
+  return send(`api/v2/silences?new_id=${newId}`, {
     method: 'POST',
     body,
     headers: { 'Content-Type': 'application/json', ...condition },

@@ -68,3 +68,12 @@ it('keeps the templates', () => {
   };
   expect(decodeBundle(encodeBundle(bundle))).toEqual(bundle);
 });
+
+it('does not promise all alerts to a receiver behind an exclusive one', () => {
+  const withAll = addReceiver(EXISTING, hook('log'), []);
+  const alertsOfLog = (text: string) => describeReceivers(text).get('log')?.alerts;
+  expect(alertsOfLog(withAll)).toEqual(['all alerts']);
+  expect(alertsOfLog(addReceiver(withAll, hook('web'), ['team="web"'], true))).toEqual([
+    'alerts that no earlier route takes',
+  ]);
+});

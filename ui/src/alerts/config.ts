@@ -87,7 +87,14 @@ function describeAlerts(lineage: Lineage): string {
     return [...Object.values(matchers ?? []), ...pairs(match, '='), ...pairs(match_re, '=~')];
   });
   if (conditions.length) return `alerts with ${conditions.join(', ')}`;
-  return lineage[0].get('continue') ? 'all alerts' : 'alerts that no other route takes';
+
+  const [route, parent] = lineage;
+  if (!route.get('continue')) return 'alerts that no other route takes';
+  const siblings = parent ? childrenOf(parent) : [];
+  const isReachedByAll = siblings
+    .slice(0, siblings.indexOf(route))
+    .every((earlier) => earlier.get('continue'));
+  return isReachedByAll ? 'all alerts' : 'alerts that no earlier route takes';
 }
 
 export interface ReceiverDetails {

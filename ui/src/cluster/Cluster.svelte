@@ -202,6 +202,7 @@
     padding: 12px;
   }
   ol {
+    overflow-wrap: anywhere;
     margin: 8px 0 0;
     padding: 0;
     list-style: none;

@@ -2,6 +2,7 @@
 <script lang="ts">
   import type { MemberReport, RingReport } from '#api';
   import { colourOf } from '../charts/colours';
+  import { membershipOf } from './members';
 
   let { ring }: { ring: RingReport } = $props();
 
@@ -63,7 +64,9 @@
     {#if arcs.length <= LABELLED_MAX}
       <text {x} {y} text-anchor={anchor}>{member.id}</text>
       <text class="quiet" {x} y={y + 15} text-anchor={anchor}>
-        {isUp(member) ? member.zone : member.state}{member.standing === 'draining' ? ', draining' : ''}
+        {isUp(member) ? member.zone : member.state}{member.standing === 'draining'
+          ? `, ${membershipOf(member)}`
+          : ''}
       </text>
     {/if}
   {/each}

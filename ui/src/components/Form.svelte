@@ -93,6 +93,9 @@
 <form class="stack" bind:this={form} onsubmit={submit} oninput={handleInput} aria-busy={request.isRunning}>
   {@render children?.()}
   {#if request.error && !invalidField}<Notice kind="bad">{request.error.message}</Notice>{/if}
+  {#if createsObject && request.error?.isUncertain}
+    <Notice kind="warn">It may have been saved nevertheless.</Notice>
+  {/if}
   {#if hasLateInput}
     <Notice kind="warn">
       Saved, but without what you typed in the meantime. {isSpent ? '' : 'Save again to include it.'}

@@ -1,5 +1,5 @@
 /** Runs what a button starts, once at a time, and keeps its error. */
-import { describeError } from '../api/client';
+import { ApiError, describeError } from '../api/client';
 
 /** An error in the value of one field of a form. */
 export class FieldError extends Error {
@@ -28,7 +28,8 @@ function fieldOf(error: unknown): string | undefined {
 
 export class Action {
   isRunning = $state(false);
-  error = $state.raw<{ message: string; field?: string }>();
+  /** With `isUncertain`, the server may have done the work although it did not say so. */
+  error = $state.raw<{ message: string; field?: string; isUncertain?: boolean }>();
 
   /** Returns whether `work` has run and succeeded. */
   run = async (work: () => unknown): Promise<boolean> => {
@@ -39,7 +40,8 @@ export class Action {
       await work();
       return true;
     } catch (error) {
-      this.error = { message: describeError(error), field: fieldOf(error) };
+      const isUncertain = error instanceof ApiError && (error.status === 0 || error.status >= 500);
+      this.error = { message: describeError(error), field: fieldOf(error), isUncertain };
       return false;
     } finally {
       this.isRunning = false;

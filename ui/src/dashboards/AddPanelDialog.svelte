@@ -2,6 +2,7 @@
 <script lang="ts">
   import type { DashboardSummary } from '#api';
   import { describeError } from '../api/client';
+  import { randomId } from '../api/random-id';
   import Dialog from '../components/Dialog.svelte';
   import Field from '../components/Field.svelte';
   import Form from '../components/Form.svelte';
@@ -25,12 +26,14 @@
     (error) => (errorMessage = describeError(error)),
   );
 
+  /** A second attempt conflicts with the first if that was stored, instead of creating another dashboard. */
+  const newUid = randomId();
   let uid = '';
 
   async function add(): Promise<void> {
     const { dashboard, version } = target
       ? await fetchDashboard(target)
-      : { dashboard: newDashboard(newTitle.trim()), version: 0 };
+      : { dashboard: { ...newDashboard(newTitle.trim()), uid: newUid }, version: 0 };
     const panels = nestCollapsedRows(withPanel(expandRows(asList(dashboard.panels)), { ...panel, title }));
     ({ uid } = await saveDashboard({ ...dashboard, panels }, version));
   }

@@ -8,6 +8,7 @@
   import { link } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { localTime } from '../time.svelte';
+  import { guardChanges } from '../unsaved';
   import Conflict from './Conflict.svelte';
   import { checkFile, conflictOf, importCopy, importFile } from './model/api';
 
@@ -25,11 +26,19 @@
   let imports = $state<ImportItem[]>([]);
   let text = $state('');
   let isDragOver = $state(false);
+  const loading = new Action();
 
-  async function check(name: string, file: Blob): Promise<void> {
+  $effect(() => guardChanges(() => Boolean(text.trim())));
+
+  async function check(name: string, file: Blob): Promise<boolean> {
     imports.push({ name, file, action: new Action() });
     const item = imports.at(-1)!;
-    await item.action.run(async () => (item.report = await checkFile(file)));
+    return item.action.run(async () => (item.report = await checkFile(file)));
+  }
+
+  async function loadPasted(): Promise<void> {
+    const pasted = text;
+    if ((await check('Pasted', new Blob([pasted]))) && text === pasted) text = '';
   }
 
   async function importFiles(files: FileList | null | undefined): Promise<void> {
@@ -76,9 +85,7 @@
     <div class="stack paste">
       <textarea class="mono" rows="8" aria-label="Dashboard JSON" bind:value={text}></textarea>
       <div>
-        <button disabled={!text.trim()} onclick={() => (void check('Pasted', new Blob([text])), (text = ''))}>
-          Load
-        </button>
+        <button disabled={!text.trim()} onclick={() => loading.run(loadPasted)}> Load </button>
       </div>
     </div>
   </details>

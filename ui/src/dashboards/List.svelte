@@ -3,6 +3,7 @@
   import Import from '@lucide/svelte/icons/import';
   import Plus from '@lucide/svelte/icons/plus';
   import type { DashboardSummary } from '#api';
+  import { randomId } from '../api/random-id';
   import { describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import { matchesFilter } from '../components/filter';
@@ -11,7 +12,7 @@
   import { hasScope } from '../session.svelte';
   import { ago } from '../time.svelte';
   import DeletedList from './DeletedList.svelte';
-  import { fetchDashboardGroups, newUid } from './model/api';
+  import { fetchDashboardGroups } from './model/api';
 
   let filter = $state(route.query.get('filter') ?? '');
   const request = fetchDashboardGroups();
@@ -21,7 +22,7 @@
   const foldersOf = (all: DashboardSummary[]) =>
     [...new Set(all.map(({ folder = '' }) => folder))].sort((a, b) => a.localeCompare(b));
 
-  const create = () => navigate(`dashboards/${newUid()}`, { edit: 'new' });
+  const create = () => navigate(`dashboards/${randomId()}`, { edit: 'new' });
 </script>
 
 {#snippet entries(title: string, all: DashboardSummary[])}

@@ -41,7 +41,10 @@
       </div>
     </Notice>
   {:else}
-    <Notice>No data. Check the label matchers, try a longer time range, or search for a metric below.</Notice>
+    <Notice>
+      No data. Check the label matchers and the time range, or search for a metric below. The steps of a long
+      range can miss a short-lived series.
+    </Notice>
     <MetricFinder {onselect} text={first} />
   {/each}
 {/await}

@@ -71,7 +71,7 @@
       <div><button onclick={onclose}>I have copied the key</button></div>
     </div>
   {:else}
-    <Form action="Create key" onsubmit={create} canSubmit={scopes.length > 0}>
+    <Form action="Create key" onsubmit={create} canSubmit={scopes.length > 0} createsObject>
       <Field label="Name" name="name" bind:value={name} required placeholder="payments-prometheus" />
       <fieldset class="field">
         <legend>Scopes</legend>

@@ -16,6 +16,10 @@
   const shown = $derived(report.recommendations.slice(0, ROWS_MAX));
   const selected = new SvelteSet<string>();
   let previewed = $state.raw<string[]>();
+  const appliedByDefault = $derived(
+    report.recommendations.filter(({ aggregation }) => aggregation || report.coversPeriod),
+  );
+  const since = $derived(report.since ? ` (since ${localTime(Date.parse(report.since) / 1000)})` : '');
 
   const describe = ({ aggregation }: Recommendation) =>
     aggregation ? `Aggregate ${aggregation.grouping} (${aggregation.labels.join(', ')})` : 'Drop';
@@ -23,9 +27,11 @@
 
 <div class="row spread">
   <p>
-    {describeSaving(report)}
-    {#if report.since}Queries are recorded since {localTime(Date.parse(report.since) / 1000)}.{/if}
-    {#if !report.coversPeriod}That is less than the whole period, so only selected metrics are dropped.{/if}
+    {describeSaving({ ...report, recommendations: appliedByDefault })}
+    {#if !report.coversPeriod}
+      Queries have not been recorded for the whole period{since}, so a metric is dropped only if you select
+      it.
+    {/if}
   </p>
   {#if session.caller?.operates}
     <button class="primary" onclick={() => (previewed = [...selected])}>

@@ -1,4 +1,5 @@
 /** Runs a panel's queries and converts the results to frames. */
+import { ApiError } from '../../api/client';
 import { fetchExemplars } from '../../api/exemplars';
 import { type Matrix, queryEvenSteps, queryInstant, queryRange, stepFor } from '../../api/query';
 import type { Exemplar } from '../../charts/exemplars';
@@ -24,6 +25,7 @@ export interface PanelData {
 }
 
 const POINTS_MAX = 600;
+const SHOWN_QUERY_MAX = 500;
 
 /** Applies a panel's relative time and time shift to the dashboard's time range. */
 export function rangeOf(panel: PanelJson, values: VariableValues, { start, end }: TimeRange): TimeRange {
@@ -47,6 +49,12 @@ export function queryOf({ expr = '' }: Target, values: VariableValues): Promise<
     Object.values(values).flatMap(({ json, selected }) => (json.type === 'adhoc' ? selected : [])),
   );
   return applyFilters(interpolate(expr, values), filters);
+}
+
+/** The position of a parse error refers to the query with the values of its variables. */
+function withQuery(error: unknown, query: string): unknown {
+  if (!(error instanceof ApiError) || !error.message.includes('parse error')) return error;
+  return new ApiError(error.status, `${error.message}, in ${query.slice(0, SHOWN_QUERY_MAX)}`);
 }
 
 export async function loadPanelData(
@@ -88,9 +96,10 @@ export async function loadPanelData(
     const step = Math.max(stepMin, stepFor(range, points / (target.intervalFactor || 1)));
     if (target.exemplar && kind === 'graph' && !isInstant)
       exemplars.push(fetchExemplars(expr, range, signal));
-    const response = isInstant
-      ? await queryInstant(expr, range, signal)
-      : await querySteps(expr, range, step, signal);
+    const request = isInstant ? queryInstant(expr, range, signal) : querySteps(expr, range, step, signal);
+    const response = await request.catch((error: unknown) => {
+      throw expr === target.expr ? error : withQuery(error, expr);
+    });
     queries[index] = response.query;
     warnings.push(...response.warnings);
     isIncomplete ||= response.isIncomplete;

@@ -2,6 +2,7 @@
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
   import Trash2 from '@lucide/svelte/icons/trash-2';
+  import { describeError } from '../../api/client';
   import QueryField from '../../explore/QueryField.svelte';
   import Dialog from '../../components/Dialog.svelte';
   import Form from '../../components/Form.svelte';
@@ -12,6 +13,7 @@
     atPath,
     describeOtherSource,
     type Json,
+    otherSourceNotes,
     type PanelJson,
     type Target,
     withPath,
@@ -22,7 +24,8 @@
   import MappingsEditor from './MappingsEditor.svelte';
   import RepeatSelect from './RepeatSelect.svelte';
   import ThresholdsEditor from './ThresholdsEditor.svelte';
-  import { parseJson } from '../model/text';
+  import { convertPanel } from '../model/api';
+  import { parsePanel } from '../model/text';
 
   interface Props {
     panel: PanelJson;
@@ -71,6 +74,7 @@
   let heldPreview = $state.raw<PanelJson>();
   /** The JSON as typed, with the draft that it stands for. */
   let typedJson = $state.raw<{ text: string; draft: PanelJson; error?: string }>();
+  let isConverted = true;
   const json = $derived(
     typedJson?.draft === draft ? typedJson : { text: JSON.stringify(draft, null, 2), error: '' },
   );
@@ -107,6 +111,15 @@
     set(`${FIELD}.custom.fillOpacity`, isStacked ? 30 : 0);
   }
 
+  function addQuery(): void {
+    const { instant, range, format } = targets[0] ?? {};
+    const datasource = otherSourceNotes(draft).length ? { type: 'prometheus' } : targets[0]?.datasource;
+    draft = {
+      ...draft,
+      targets: [...targets, { refId: nextRefId(), expr: '', instant, range, format, datasource }],
+    };
+  }
+
   function typeQuery(index: number, expr: string): void {
     heldPreview ??= draft;
     setTarget(index, { expr });
@@ -115,14 +128,33 @@
   function typeJson(text: string): void {
     heldPreview ??= draft;
     try {
-      draft = asObject(parseJson(text));
+      draft = parsePanel(text);
       typedJson = { text, draft };
+      isConverted = false;
     } catch (error) {
-      typedJson = { text, draft, error: `Invalid JSON: ${String(error)}` };
+      typedJson = { text, draft, error: `Invalid JSON: ${describeError(error)}` };
     }
   }
 
-  const showPreview = () => (heldPreview = undefined);
+  /** Typed JSON may be of an old schema or of another data source, which only the server knows. */
+  async function convert(): Promise<void> {
+    while (!isConverted) {
+      const sent = draft;
+      const converted = await convertPanel(sent, values);
+      if (draft !== sent) continue;
+
+      if (typedJson?.draft === sent) typedJson = { ...typedJson, draft: converted };
+      draft = converted;
+      isConverted = true;
+    }
+  }
+
+  /** If the conversion fails, Done tries it again and shows the error. */
+  const showPreview = () =>
+    convert().then(
+      () => (heldPreview = undefined),
+      () => {},
+    );
 
   function useAsPromql(index: number): void {
     setTarget(index, { datasource: { type: 'prometheus' }, otherSource: undefined });
@@ -164,7 +196,7 @@
   {onclose}
 >
   <div class="preview"><Panel panel={heldPreview ?? draft} {values} annotations={[]} /></div>
-  <Form action="Done" onsubmit={() => onsave(draft)} canSubmit={!json.error}>
+  <Form action="Done" onsubmit={() => convert().then(() => onsave(draft))} canSubmit={!json.error}>
     <!-- A change of a field would replace the invalid JSON. -->
     <div class="stack" inert={Boolean(json.error)} onfocusout={showPreview}>
       <div class="row">
@@ -225,18 +257,7 @@
           {/if}
         {/each}
         <div class="row">
-          <button
-            type="button"
-            class="small"
-            onclick={() =>
-              (draft = {
-                ...draft,
-                targets: [
-                  ...targets,
-                  { ...targets[0], refId: nextRefId(), expr: '', legendFormat: undefined },
-                ],
-              })}
-          >
+          <button type="button" class="small" onclick={addQuery}>
             <Plus size={14} /> Add query
           </button>
           <span class="quiet">Press Enter to run a query.</span>

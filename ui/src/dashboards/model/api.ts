@@ -8,7 +8,8 @@ import type {
   SavedDashboard,
 } from '#api';
 import { ApiError, get, send, sendJson } from '../../api/client';
-import type { DashboardJson } from './grafana';
+import type { DashboardJson, PanelJson } from './grafana';
+import type { VariableValues } from './variables';
 
 const path = (uid: string) => `api/v1/dashboards/${encodeURIComponent(uid)}`;
 
@@ -61,6 +62,19 @@ async function postFile<T>(path: string, body: Blob): Promise<T> {
 
 export const checkFile = (file: Blob) => postFile<CheckedDashboard>('api/v1/check_dashboard', file);
 
+/** Converts a panel like one of an imported dashboard that has these variables. */
+export async function convertPanel(panel: PanelJson, values: VariableValues): Promise<PanelJson> {
+  const list = Object.values(values).map(({ json }) => json);
+  const file = new Blob([
+    JSON.stringify({ ...newDashboard('Panel'), templating: { list }, panels: [panel] }),
+  ]);
+  const { dashboard } = await postFile<{ dashboard?: DashboardJson }>(
+    'api/v1/check_dashboard?convert=true',
+    file,
+  );
+  return { ...(dashboard?.panels?.[0] ?? panel), id: panel.id };
+}
+
 /** Stores a file. `basedOn` is as for `saveDashboard`. */
 export const importFile = (file: Blob, basedOn: number) =>
   postFile<SavedDashboard>(`api/v1/dashboards?version=${basedOn}`, file);
@@ -102,9 +116,5 @@ export const newDashboard = (title: string): DashboardJson => ({
   time: { from: 'now-1h', to: 'now' },
   schemaVersion: 39,
 });
-
-/** `crypto.randomUUID` needs HTTPS. */
-export const newUid = (): string =>
-  Array.from(crypto.getRandomValues(new Uint32Array(4)), (word) => word.toString(16)).join('');
 
 export const deleteDashboard = (uid: string) => sendJson('DELETE', path(uid));
