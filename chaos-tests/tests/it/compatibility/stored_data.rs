@@ -45,6 +45,10 @@ pub(super) fn includes(now: &Value, then: &Value) -> bool {
         _ if then["origin"] == "built in" && CHANGED_DEFAULTS.iter().any(|name| then["name"] == *name) => {
             now["origin"] == then["origin"] && now["name"] == then["name"]
         }
+        // Earlier releases showed a tier that the tenant's `retention` decides as inherited.
+        _ if now["origin"] == "retention" && then["origin"] != "tenant" => {
+            now["name"] == then["name"] && now["value"] == then["value"]
+        }
         (Value::Object(now), Value::Object(then)) => then.iter().all(|(key, then)| {
             now.get(key)
                 .is_some_and(|now| ["help", "lastUsed"].contains(&key.as_str()) || includes(now, then))
