@@ -1,7 +1,9 @@
 //! Tells readers which ingest rule removes a metric or label that they ask for.
 
 use saturn_aggregation::{AggregationRule, AggregationRules, InputStorage};
-use saturn_formats::prometheus::relabel::{RelabelRule, rule_dropping_label, rule_dropping_metric};
+use saturn_formats::prometheus::relabel::{
+    MetricRemoval, RelabelRule, rule_dropping_label, rule_removing_metric,
+};
 use saturn_model::{METRIC_NAME, Matcher, TenantId};
 
 use crate::state::Ingest;
@@ -81,10 +83,14 @@ impl Reader<'_> {
             return None;
         }
 
-        if let Some(at) = rule_dropping_metric(rules, metric) {
-            return Some(format!(
-                "the ingest rule metric_relabel_configs[{at}] drops incoming samples of {metric:.200}"
-            ));
+        if let Some((at, removal)) = rule_removing_metric(rules, metric) {
+            let effect = match removal {
+                MetricRemoval::Dropped => format!("drops incoming samples of {metric:.200}"),
+                MetricRemoval::Renamed(name) => {
+                    format!("stores incoming samples of {metric:.200} as {name:.200}")
+                }
+            };
+            return Some(format!("the ingest rule metric_relabel_configs[{at}] {effect}"));
         }
         self.labels.iter().find_map(|label| {
             let at = rule_dropping_label(rules, label)?;
@@ -111,6 +117,8 @@ metric_relabel_configs:
 - {action: drop, source_labels: [__name__, env], regex: 'partly;.*dev'}
 - {action: labeldrop, regex: id|restored}
 - {source_labels: [other], target_label: restored}
+- {source_labels: [__name__], regex: '(.*)_ms', target_label: __name__, replacement: '${1}_milliseconds'}
+- {source_labels: [__name__, env], regex: 'some;dev', target_label: __name__, replacement: other}
 aggregation:
 - {match: 'kept{job=\"a\"}', by: [job], outputs: [total], name: kept, keep_input: false}
 - {match: gone, without: [pod], outputs: [total], keep_input: false}
@@ -122,6 +130,14 @@ aggregation:
         for (selector, labels, expected) in [
             ("debug_x", &[][..], Some("metric_relabel_configs[2] drops")),
             ("renamed", &[], None),
+            ("old", &[], Some("metric_relabel_configs[1] stores incoming samples of old as renamed")),
+            (
+                "wait_ms",
+                &[],
+                Some("metric_relabel_configs[6] stores incoming samples of wait_ms as wait_milliseconds"),
+            ),
+            ("wait_milliseconds", &[], None),
+            ("some", &[], None),
             ("partly", &[], None),
             ("x", &["id"], Some("metric_relabel_configs[4] removes the label id")),
             ("x", &["restored", "job"], None),

@@ -151,35 +151,46 @@ pub fn may_keep<'a>(rules: &[RelabelRule], known: impl Fn(&str) -> Option<&'a st
     })
 }
 
-/// The position of a rule that drops all series of a metric by its name.
-pub fn rule_dropping_metric(rules: &[RelabelRule], metric: &str) -> Option<usize> {
-    find_after_writes(rules, METRIC_NAME, |rule| {
+/// The effect of relabeling on all incoming series of a metric.
+#[derive(Debug, PartialEq, Eq)]
+pub enum MetricRemoval {
+    /// They are not stored.
+    Dropped,
+    /// They are stored under this name.
+    Renamed(String),
+}
+
+/// The position of a rule that drops or renames all series of a metric by its name, unless a later rule may give that name
+/// to other series.
+pub fn rule_removing_metric(rules: &[RelabelRule], metric: &str) -> Option<(usize, MetricRemoval)> {
+    let first = rules.iter().rposition(|rule| rule.may_name(metric)).map_or(0, |last| last + 1);
+    let mut labels = LabelMap::from([(METRIC_NAME.into(), metric.into())]);
+    let mut renamed_at = None;
+
+    for (at, rule) in rules.iter().enumerate().skip(first) {
         let is_by_name = rule.config.source_labels == [METRIC_NAME];
-        match rule.action {
-            Action::Drop => is_by_name && rule.regex.is_match(metric),
-            Action::Keep => is_by_name && !rule.regex.is_match(metric),
-            _ => false,
+        if !is_by_name || !matches!(rule.action, Action::Keep | Action::Drop | Action::Replace) {
+            continue;
         }
-    })
+        if !rule.apply(&mut labels) {
+            return Some((at, MetricRemoval::Dropped));
+        }
+        if labels.get(METRIC_NAME)? != metric {
+            renamed_at.get_or_insert(at);
+        }
+    }
+    Some((renamed_at?, MetricRemoval::Renamed(labels.remove(METRIC_NAME)?.into_owned())))
 }
 
 /// The position of a rule that removes a label from all series.
 pub fn rule_dropping_label(rules: &[RelabelRule], label: &str) -> Option<usize> {
-    find_after_writes(rules, label, |rule| match rule.action {
-        Action::LabelDrop => rule.regex.is_match(label),
-        Action::LabelKeep => !rule.regex.is_match(label),
+    // A later rule may set the label again.
+    let first = rules.iter().rposition(|rule| rule.may_set(label)).map_or(0, |last| last + 1);
+    (first..rules.len()).find(|at| match rules[*at].action {
+        Action::LabelDrop => rules[*at].regex.is_match(label),
+        Action::LabelKeep => !rules[*at].regex.is_match(label),
         _ => false,
     })
-}
-
-/// Searches the rules after the last one that may set a label.
-fn find_after_writes(
-    rules: &[RelabelRule],
-    label: &str,
-    is_wanted: impl Fn(&RelabelRule) -> bool,
-) -> Option<usize> {
-    let first = rules.iter().rposition(|rule| rule.may_set(label)).map_or(0, |last| last + 1);
-    (first..rules.len()).find(|at| is_wanted(&rules[*at]))
 }
 
 impl RelabelRule {
@@ -202,6 +213,20 @@ impl RelabelRule {
             Action::LabelMap => true,
             _ => false,
         }
+    }
+
+    /// Whether the rule may give this name to a series. Only the text before and after the references of a replacement is known.
+    fn may_name(&self, metric: &str) -> bool {
+        let replacement = &self.config.replacement;
+        let fits = || match (replacement.split_once('$'), replacement.rsplit_once('$')) {
+            (Some((prefix, _)), Some((_, last))) => {
+                let suffix =
+                    last.strip_prefix('{').and_then(|last| last.split_once('}')).map_or("", |(_, rest)| rest);
+                metric.starts_with(prefix) && metric.ends_with(suffix)
+            }
+            _ => replacement == metric,
+        };
+        self.may_set(METRIC_NAME) && (!matches!(self.action, Action::Replace) || fits())
     }
 
     fn apply(&self, labels: &mut LabelMap<'_>) -> bool {
