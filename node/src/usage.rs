@@ -9,20 +9,20 @@
 pub(crate) mod api;
 pub(crate) mod limits;
 pub(crate) mod reads;
+mod report;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ops::Range;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use saturn_api::{ApiError, LabelFilters, Limiter};
-use saturn_cluster::clock::{self, rfc3339};
-use saturn_cluster::{Intervals, NodeContext, Serving};
+use saturn_cluster::{Intervals, NodeContext, Serving, clock};
 use saturn_ingest::Appender;
 use saturn_model::{Labels, Limits, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
-use saturn_proto::report::UsageReport;
-use saturn_query_frontend::{CacheMode, QueryApi, QueryContext, QueryRequest, QueryTime, ReadResolution};
+use saturn_query_frontend::{
+    CacheMode, QueryApi, QueryContext, QueryRequest, QueryResponse, QueryTime, ReadResolution,
+};
 use saturn_ring::{RETENTION, TenantConfigs, TenantSetting};
 
 /// The tenant that holds the usage series.
@@ -42,17 +42,18 @@ fn usage_tenant() -> TenantId {
     TenantId::new(USAGE_TENANT).expect("a valid name")
 }
 
-/// A quoted regular expression that matches one tenant name, which can contain dots, stars and parentheses.
-fn pattern(tenant: &TenantId) -> String {
-    let escaped = |letter: char| {
-        let is_plain = letter.is_ascii_alphanumeric() || letter == '_' || letter == '-';
-        if is_plain { letter.to_string() } else { format!("\\\\{letter}") }
-    };
-    tenant.as_str().chars().map(escaped).collect()
+fn usage_context() -> QueryContext {
+    QueryContext {
+        tenants: vec![usage_tenant()],
+        limits: Limits::default(),
+        is_pattern: false,
+        merged_into: None,
+        is_critical: false,
+        caller: "usage".into(),
+        counts_as_usage: false,
+        blocked_queries: Vec::new(),
+    }
 }
-
-/// Selects a field of a report, by limit name if it has one.
-type ReportField = for<'a> fn(&'a mut UsageReport, &str) -> &'a mut u64;
 
 /// Records the usage that this node sees, and reports that of the cluster.
 pub(crate) struct UsageRecorder {
@@ -135,17 +136,7 @@ impl UsageRecorder {
 
     /// Queries the usage tenant. An incomplete result is an error.
     async fn query(&self, text: String, time: QueryTime) -> Result<Value, ApiError> {
-        let context = QueryContext {
-            tenants: vec![usage_tenant()],
-            limits: Limits::default(),
-            is_pattern: false,
-            merged_into: None,
-            is_critical: false,
-            caller: "usage".into(),
-            counts_as_usage: false,
-            blocked_queries: Vec::new(),
-        };
-        self.query_as(context, text, time).await
+        self.query_as(usage_context(), text, time).await
     }
 
     /// Runs a query. An incomplete result is an error.
@@ -155,6 +146,15 @@ impl UsageRecorder {
         text: String,
         time: QueryTime,
     ) -> Result<Value, ApiError> {
+        Ok(self.complete_response(context, text, time).await?.value)
+    }
+
+    async fn complete_response(
+        &self,
+        context: QueryContext,
+        text: String,
+        time: QueryTime,
+    ) -> Result<QueryResponse, ApiError> {
         let request = QueryRequest {
             context,
             text,
@@ -169,11 +169,10 @@ impl UsageRecorder {
             plans: None,
         };
         let response = self.queries.global_view().query(request, &BTreeSet::new()).await?;
-        response
-            .missing
-            .into_iter()
-            .next()
-            .map_or(Ok(response.value), |warning| Err(ApiError::unavailable(warning)))
+        match response.missing.first() {
+            Some(warning) => Err(ApiError::unavailable(warning.clone())),
+            None => Ok(response),
+        }
     }
 
     fn samples(&self, serving: &Serving, time: TimestampMs) -> Vec<VectorSample> {
@@ -206,80 +205,5 @@ impl UsageRecorder {
             samples.push(sample(&held.tenant, "saturn_usage_hosts", held.hosts as f64));
         }
         samples
-    }
-
-    /// The usage in each step of a time range. `None` means all tenants.
-    async fn report(
-        &self,
-        tenants: Option<&[TenantId]>,
-        range_ms: Range<i64>,
-        step_ms: i64,
-    ) -> Result<Vec<UsageReport>, ApiError> {
-        let names = tenants.map(|tenants| {
-            let names: Vec<String> = tenants.iter().map(pattern).collect();
-            format!("{{tenant=~\"{}\"}}", names.join("|"))
-        });
-        let matcher = names.unwrap_or_default();
-        let sum = |by, name| format!("sum by ({by}) (sum_over_time({name}{matcher}[{step_ms}ms]))");
-        let queries: [(String, ReportField); 7] = [
-            (sum("tenant", "saturn_usage_samples"), |usage, _| &mut usage.samples),
-            (sum("tenant", "saturn_usage_queries"), |usage, _| &mut usage.queries),
-            (sum("tenant", "saturn_usage_read_samples"), |usage, _| &mut usage.read_samples),
-            (sum("tenant, limit", REFUSED_REQUESTS), |usage, limit| {
-                &mut usage.refused.entry(limit.into()).or_default().requests
-            }),
-            (sum("tenant, limit", REFUSED_SAMPLES), |usage, limit| {
-                &mut usage.refused.entry(limit.into()).or_default().samples
-            }),
-            (
-                format!("max_over_time(sum by (tenant) (saturn_usage_series{matcher})[{step_ms}ms:1m])"),
-                |usage, _| &mut usage.series,
-            ),
-            (
-                format!("max by (tenant) (max_over_time(saturn_usage_hosts{matcher}[{step_ms}ms]))"),
-                |usage, _| &mut usage.hosts,
-            ),
-        ];
-        let first = range_ms.start.div_euclid(step_ms) * step_ms + step_ms;
-        let last = (range_ms.end - 1).div_euclid(step_ms) * step_ms + step_ms;
-        let time = QueryTime::Range { start: TimestampMs(first), end: TimestampMs(last.max(first)), step_ms };
-        let mut found: BTreeMap<(i64, String), UsageReport> = BTreeMap::new();
-        for (text, field) in queries {
-            let Value::Matrix(series) = self.query(text, time).await? else {
-                continue;
-            };
-            for series in series {
-                let label = |name| series.labels.get(name).unwrap_or_default();
-                for (end, value) in series.timestamps.iter().zip(&series.values) {
-                    let usage =
-                        found.entry((*end, label("tenant").to_owned())).or_insert_with(|| UsageReport {
-                            tenant: label("tenant").to_owned(),
-                            from: rfc3339(end - step_ms),
-                            until: rfc3339(*end),
-                            ..UsageReport::default()
-                        });
-                    *field(usage, label("limit")) = value.round() as u64;
-                }
-            }
-        }
-        let mut all: Vec<UsageReport> = found.into_values().collect();
-        for usage in &mut all {
-            usage.refused_samples = usage.refused.values().map(|refused| refused.samples).sum();
-        }
-        Ok(all)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_tenants_name_matches_only_itself() {
-        let tenant = TenantId::new("a.b*(c)!_-'").expect("valid");
-        let selector = format!("x{{tenant=~\"{}\"}}", pattern(&tenant));
-        let matchers = saturn_promql::parse_selector(&selector).expect("valid");
-        let matcher = matchers.iter().find(|matcher| matcher.name() == "tenant").expect("there");
-        assert!(matcher.matches(tenant.as_str()) && !matcher.matches("axb*(c)!_-'"));
     }
 }

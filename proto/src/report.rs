@@ -616,6 +616,9 @@ pub struct UsageReport {
     pub refused: BTreeMap<String, RejectedCount>,
     /// Peak number of active series.
     pub series: u64,
+    /// The sum over all series of the hours for which each was active.
+    #[serde(default)]
+    pub series_hours: u64,
     /// Peak number of hosts.
     pub hosts: u64,
 }

@@ -14,9 +14,11 @@ use saturn_proto::report::UsageReport;
 use saturn_ring::AccessScope;
 
 use super::UsageRecorder;
+use super::report::Usage;
 
+const HOUR_MS: i64 = 3_600_000;
 /// Default time range of a usage report.
-const USAGE_MS: i64 = 24 * 3_600_000;
+const USAGE_MS: i64 = 24 * HOUR_MS;
 
 /// Minimum step of a usage report, because usage is recorded once a minute.
 const USAGE_STEP_MS_MIN: i64 = 60_000;
@@ -30,8 +32,8 @@ const UNUSED_MS_MIN: i64 = 3_600_000;
 pub(crate) const USAGE_PERIOD: Parameter =
     duration("last", "The time within which a read counts. Default: `30d`.");
 const PERIODS: [Parameter; 3] = [
-    time("start", "The start of the time range. Default: a day before its end."),
-    time("end", "Its end. Default: now."),
+    time("start", "The start of the first period. Default: the full hour a day before the end."),
+    time("end", "The end of the last period, which may be shorter. Default: now."),
     duration("step", "The length of each period. Default: `1h`. Minimum: `1m`."),
 ];
 
@@ -61,8 +63,9 @@ async fn usage_of_all(
 ) -> Result<Response, ApiError> {
     let named = params.all("tenant").map(TenantId::new).collect::<Result<Vec<_>, _>>();
     let named = named.map_err(|error| ApiError::parameter("tenant", &error.to_string()))?;
-    let found = usage(&recorder, Some(&named[..]).filter(|named| !named.is_empty()), &params).await?;
-    Ok(success_of(&found, &Warnings::default()))
+    let usage = usage(&recorder, Some(&named[..]).filter(|named| !named.is_empty()), &params).await?;
+    let warnings = Warnings { warnings: usage.warnings(), ..Warnings::default() };
+    Ok(success_of(&usage.into_rows(), &warnings))
 }
 
 /// `GET /api/v1/usage`: the usage of the request's tenants.
@@ -72,7 +75,9 @@ async fn usage_of_tenant(
     params: Params,
 ) -> Result<Response, ApiError> {
     let named: Vec<_> = tenants.iter().map(|tenant| tenant.id.clone()).collect();
-    let mut found = usage(&recorder, Some(&named), &params).await?;
+    let usage = usage(&recorder, Some(&named), &params).await?;
+    let warnings = Warnings { warnings: usage.warnings(), ..Warnings::default() };
+    let mut found = usage.into_rows();
     // Usage from before a deletion belongs to an earlier owner of the name.
     let configs = recorder.node.state.serving()?.coordinator.tenants();
     found.retain(|usage| {
@@ -81,25 +86,27 @@ async fn usage_of_tenant(
             usage.from.parse().is_ok_and(|from: jiff::Timestamp| from.as_millisecond() >= ms)
         })
     });
-    Ok(success_of(&found, &Warnings::default()))
+    Ok(success_of(&found, &warnings))
 }
 
 async fn usage(
     recorder: &UsageRecorder,
     tenants: Option<&[TenantId]>,
     params: &Params,
-) -> Result<Vec<UsageReport>, ApiError> {
+) -> Result<Usage, ApiError> {
     let end = params.time("end")?.map_or_else(|| recorder.node.clock.now_ms(), |time| time.0);
-    let start = params.time("start")?.map_or(end - USAGE_MS, |time| time.0);
-    let step = params.duration_ms("step")?.unwrap_or(3_600_000);
-    if start >= end {
-        return Err(ApiError::parameter("end", "end timestamp must be after start time"));
-    }
+    let step = params.duration_ms("step")?.unwrap_or(HOUR_MS);
     if step < USAGE_STEP_MS_MIN {
         return Err(ApiError::parameter(
             "step",
             "expected at least 1m, which is the resolution of usage data",
         ));
+    }
+
+    let default_start = end.saturating_sub(USAGE_MS).div_euclid(HOUR_MS).saturating_mul(HOUR_MS);
+    let start = params.time("start")?.map_or(default_start, |time| time.0);
+    if end.checked_sub(start).is_none_or(|length| length <= 0) {
+        return Err(ApiError::parameter("end", "end timestamp must be after start time"));
     }
     recorder.report(tenants, start..end, step).await
 }

@@ -15,7 +15,8 @@
   const result = $derived.by(async () => {
     const range = time.range;
     const step = Math.max(STEP_MIN, stepFor(range, POINTS));
-    const { data } = await fetchUsage('api/v1/usage', range, step);
+    const start = Math.floor(range.start / step) * step;
+    const { data } = await fetchUsage('api/v1/usage', { ...range, start }, step);
     // The last step has only the minutes that are over.
     const recorded = Math.floor(Date.now() / 1000 / STEP_MIN) * STEP_MIN;
     const begun = data.filter(({ from }) => Date.parse(from) / 1000 < recorded);
