@@ -244,6 +244,10 @@ fn slo_reads() -> AlertingRoutes {
             text("service", "Lists only the SLOs of this service."),
             text("name", "Lists only the SLOs with this name."),
             time("time", "The time of the state. Default: now."),
+            time(
+                "since",
+                "With `time`, the attainment is that since this time, instead of that of the SLO's period.",
+            ),
         ])
         .parameters(&PARTIAL_RESPONSE)
         .returns::<slos::SloStatuses>();

@@ -1,6 +1,7 @@
 //! HTTP API of service level objectives. Each is stored as a generated rule group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
@@ -11,7 +12,7 @@ use saturn_api::{
     success_of,
 };
 use saturn_model::{Labels, METRIC_NAME, TenantId, TimestampMs, work};
-use saturn_promql::{SampleValue, Value};
+use saturn_promql::{SampleValue, Value, format_duration};
 use saturn_ruler::rules::{RuleHealth, RuleQueryResult};
 use saturn_ruler::slo::{Measurement, SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
 use schemars::JsonSchema;
@@ -30,6 +31,8 @@ const QUERY_CONCURRENCY: usize = 4;
 const BURN_RATE_WINDOW: &str = "1h";
 /// A request for a time up to this long ago is about the current period.
 const CURRENT_MS: i64 = 10 * 60_000;
+/// Maximum length of a requested period.
+const RANGE_MS_MAX: i64 = 3660 * 86_400_000;
 /// The labels that identify the recorded series of an SLO.
 const OWN_LABELS: [&str; 4] = ["sloth_id", "sloth_service", "sloth_slo", SLI_LABEL];
 
@@ -193,11 +196,11 @@ impl Alerting {
         &self,
         reader: (&TenantId, &Caller),
         measurement: &Measurement<'_>,
-        time: TimestampMs,
+        period_ms: &Range<i64>,
     ) -> Result<Measured, String> {
-        let values = async |text: String| self.slo_values(reader, &text, time).await;
+        let values = async |text: String| self.slo_values(reader, &text, TimestampMs(period_ms.end)).await;
         let (period, recent, absent, invalid) = tokio::try_join!(
-            values(measurement.period_ratio_query(time.0)),
+            values(measurement.error_ratio_query(&format_duration(period_ms.end - period_ms.start))),
             values(measurement.error_ratio_query(BURN_RATE_WINDOW)),
             values(measurement.no_data_query()),
             values(measurement.invalid_data_query()),
@@ -205,15 +208,14 @@ impl Alerting {
         Ok(Measured { period, recent, has_no_data: !absent.is_empty(), is_invalid: !invalid.is_empty() })
     }
 
-    /// The measurement for the period up to a time. The history reaches back only one period from when the SLO was stored.
+    /// The measurement for a period that begins at a time. The history reaches back only one period from when the SLO was stored.
     async fn measurement_at<'a>(
         &self,
         reader: (&TenantId, &Caller),
         (slo, report): (&'a Slo, Option<&GroupReport>),
-        time: TimestampMs,
+        start_ms: i64,
     ) -> Measurement<'a> {
         let measurement = work::unmetered(|| slo.measurement());
-        let start_ms = slo.period_start_ms(time.0);
         let history = report.and_then(|report| report.history.as_ref());
         let is_recomputed = start_ms >= self.now().0 - slo.history_ms() - CURRENT_MS;
         if is_recomputed
@@ -234,21 +236,23 @@ impl Alerting {
         if has_only_events { measurement } else { from_source }
     }
 
-    /// The state now, or at a time.
+    /// The state now, or at a time. `start` replaces the beginning of the SLO's own period.
     async fn slo_status(
         &self,
         reader: (&TenantId, &Caller),
         (slo, report): (&Slo, Option<&GroupReport>),
+        start: Option<TimestampMs>,
         time: Option<TimestampMs>,
     ) -> SloStatus {
+        let end_ms = time.unwrap_or_else(|| self.now()).0;
+        let period_ms = start.map_or_else(|| slo.period_start_ms(end_ms), |start| start.0)..end_ms;
         let measurement = match time {
-            Some(time) => self.measurement_at(reader, (slo, report), time).await,
+            Some(_) => self.measurement_at(reader, (slo, report), period_ms.start).await,
             None => work::unmetered(|| slo.measurement()),
         };
         let history = report.and_then(|report| report.history.as_ref());
         let is_partial = time.is_none() && history.is_some_and(|left| left.start < left.end);
-        let time = time.unwrap_or_else(|| self.now());
-        let measured = self.measure_slo(reader, &measurement, time).await;
+        let measured = self.measure_slo(reader, &measurement, &period_ms).await;
         let query_error = measured.as_ref().err().cloned();
         let Measured { period, recent, has_no_data, is_invalid } = measured.unwrap_or_default();
 
@@ -300,7 +304,7 @@ impl Alerting {
             labels: slo.labels().clone(),
             objective: slo.objective(),
             period_seconds: slo.period_ms() / 1000,
-            period_start: slo.calendar().map(|calendar| calendar.start_ms(time.0) / 1000),
+            period_start: slo.calendar().map(|calendar| calendar.start_ms(end_ms) / 1000),
             time_zone: slo.calendar().map(|calendar| calendar.time_zone().to_owned()),
             interval_seconds: slo.interval_ms() / 1000,
             state,
@@ -335,6 +339,15 @@ pub(super) async fn list(
     params: Params,
 ) -> Result<Response, ApiError> {
     let (charge, time) = (Charge::new(&tenant, &caller, Resource::Queries), params.time("time")?);
+    let start = params.time("since")?;
+    if start.is_some_and(|start| {
+        time.is_none_or(|time| !(1..=RANGE_MS_MAX).contains(&time.0.saturating_sub(start.0)))
+    }) {
+        return Err(ApiError::parameter(
+            "start",
+            "expected a time within ten years before the parameter time",
+        ));
+    }
     alerting.evaluation.limiter.admit(&charge)?;
     let wanted = ["service", "name"].map(|name| params.get(name));
     let is_wanted =
@@ -353,7 +366,9 @@ pub(super) async fn list(
 
     let statuses: Vec<_> = slos
         .iter()
-        .map(|slo| alerting.slo_status((&tenant.id, &caller), (slo, reports.get(&*slo.id()).copied()), time))
+        .map(|slo| {
+            alerting.slo_status((&tenant.id, &caller), (slo, reports.get(&*slo.id()).copied()), start, time)
+        })
         .collect();
     let slos: Vec<SloStatus> = futures::stream::iter(statuses).buffered(QUERY_CONCURRENCY).collect().await;
     Ok(success_of(&SloStatuses { slos }, &Warnings { missing, ..Warnings::default() }))

@@ -159,11 +159,6 @@ impl Measurement<'_> {
             .map_or_else(|| format_duration(self.slo.period_ms()), |calendar| calendar.placeholder())
     }
 
-    /// The query for the fraction of bad events in the period up to a time.
-    pub fn period_ratio_query(&self, time_ms: i64) -> String {
-        self.error_ratio_query(&format_duration(time_ms - self.slo.period_start_ms(time_ms)))
-    }
-
     /// A query that has a result if the SLI has had none recently.
     pub fn no_data_query(&self) -> String {
         match &self.method {
