@@ -3,5 +3,6 @@
 pub(crate) mod audit;
 pub(crate) mod certificate;
 pub(crate) mod key;
+pub(crate) mod key_hash;
 pub(crate) mod login;
 pub(crate) mod session;

@@ -45,6 +45,9 @@ pub(crate) struct ApplyArgs {
     /// Show the changes as a diff, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// With --dry-run, exit with 3 if the cluster differs from the files.
+    #[arg(long, requires = "dry_run")]
+    exit_code: bool,
     /// Only validate the files. Needs no server.
     #[arg(long, conflicts_with_all = ["dry_run", "prune"])]
     check: bool,
@@ -214,7 +217,8 @@ async fn carry_out(
             let diffs: String = changes.iter().map(|change| format!("{change}\n{}", change.diff)).collect();
             format!("{diffs}{} to make, {} unchanged\n", pluralize(changes.len(), "change"), plan.unchanged)
         })?;
-        return Ok(report(&plan.errors));
+        let has_drift = args.exit_code && plan.errors.is_empty() && !plan.changes.is_empty();
+        return Ok(if has_drift { Exit::Problem } else { report(&plan.errors) });
     }
 
     if args.yes {

@@ -15,6 +15,7 @@ mod documents;
 mod hints;
 mod kubernetes;
 mod links;
+mod month;
 mod profile;
 mod promql;
 mod query;
@@ -317,6 +318,15 @@ fn read_secrets(file: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
 
 async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
     let cli = Cli::from_arg_matches(matches)?;
+    let is_report = matches!(
+        cli.command,
+        Command::Tenant(tenant::TenantCommand::Usage(_)) | Command::Slo(slo::SloCommand::Ls(_))
+    );
+    if cli.output == Output::Csv && !is_report {
+        let text = "only `tenant usage` and `slo ls` print CSV: use --output json";
+        return Err(terminal::exit::UsageError(text.to_owned()).into());
+    }
+
     // These commands must work when the default profile does not exist.
     if let Command::Profile(command) = &cli.command {
         return profile::commands::run(command, cli.profile.as_deref(), cli.output);

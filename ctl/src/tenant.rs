@@ -31,7 +31,7 @@ Example:
     #[command(after_help = "\
 Examples:
   saturnctl tenant usage payments
-  saturnctl tenant usage --last 31d --step 1d -o json")]
+  saturnctl tenant usage --month last --time-zone Europe/Berlin -o csv")]
     Usage(usage::UsageArgs),
     /// Show rejected writes by tenant, sender and reason, with examples and remedies.
     #[command(after_help = "\

@@ -1,5 +1,6 @@
 //! Output formats and exit codes, which are the same for all commands of `saturnctl`.
 
+pub(crate) mod csv;
 pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod output;

@@ -115,6 +115,11 @@ impl RangeArgs {
         self.start.is_none() && self.end.is_none()
     }
 
+    /// Whether the user has given no flag at all.
+    pub(crate) fn is_default(&self) -> bool {
+        self.is_relative() && self.last.is_none()
+    }
+
     /// The start and end of the range in Unix milliseconds.
     pub(crate) fn bounds_ms(&self, default: &DefaultRange) -> Result<(i64, i64), UsageError> {
         let now = now_ms();

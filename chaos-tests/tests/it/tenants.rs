@@ -15,3 +15,4 @@ pub(crate) mod rule_budgets;
 pub(crate) mod slow_regex;
 mod stored_entries;
 pub(crate) mod stored_state;
+mod usage;

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use saturn_proto::report::{KeyReport, MemberReport, NewKeyReport, RevokedKeyReport, RingReport};
 use saturn_ring::AccessScope;
 
+use super::key_hash::KeyHash;
 use crate::api::ApiClient;
 use crate::cluster::ring;
 use crate::terminal::exit::{Exit, UsageError};
@@ -53,7 +54,7 @@ Examples:
     },
     /// Print a random API key for a key file of `saturnctl apply`. Needs no server.
     #[command(after_help = "\
-The key is accepted only once it is applied.
+The key is accepted only once it is applied. Its hash goes to standard error, and can be declared instead of the file.
 
 Example:
   saturnctl key generate > prometheus.key")]
@@ -147,6 +148,7 @@ pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -
         }
         KeyCommand::Generate => {
             let (id, key) = generate()?;
+            print_stderr(&format!("hash: {}\n", KeyHash::of_key(&key)?));
             output.print(&NewKeyReport { id, key }, |new| format!("{}\n", new.key))?;
             Ok(Exit::Success)
         }

@@ -1,6 +1,7 @@
 //! `saturnctl alerts`: checks an Alertmanager configuration and shows its routing, without a server.
 //! `live.rs` has the commands for the alerts of a running cluster.
 
+mod diff;
 pub(crate) mod files;
 pub(crate) mod live;
 mod show;
@@ -35,6 +36,13 @@ Exits with code 1 if an integration fails.
 Example:
   saturnctl alerts test on-call severity=critical")]
     Test(test::TestArgs),
+    /// Compare when alerts fired in shadow mode and in another system, by default over the last day.
+    #[command(after_help = "\
+The other system must write its ALERTS series to the same tenant. Exits with code 3 if an alert differs.
+
+Example:
+  saturnctl alerts diff --last 14d --ignore-label replica")]
+    Diff(diff::DiffArgs),
     /// Check, test and manage the Alertmanager configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -83,6 +91,7 @@ pub(crate) async fn run(api: &ApiClient, command: &AlertsCommand, output: Output
     match command {
         AlertsCommand::Live(command) => live::run(api, command, output).await,
         AlertsCommand::Test(args) => test::run(api, args, output).await,
+        AlertsCommand::Diff(args) => diff::run(api, args, output).await,
         AlertsCommand::Config(ConfigCommand::Check(files)) => check(files, output),
         AlertsCommand::Config(ConfigCommand::Route(args)) => route(args, output),
         AlertsCommand::Config(ConfigCommand::Live(command)) => live::configure(api, command, output).await,

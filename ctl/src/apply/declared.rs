@@ -138,7 +138,11 @@ impl Declared {
     /// Whether a file is a template or holds a key.
     fn refers_to(&self, path: &Path) -> bool {
         self.templates.iter().any(|name| path.ends_with(name))
-            || self.keys.values().any(|key| key.file.canonicalize().ok() == path.canonicalize().ok())
+            || self
+                .keys
+                .values()
+                .flat_map(|key| &key.file)
+                .any(|file| file.canonicalize().ok() == path.canonicalize().ok())
     }
 
     fn add(
@@ -282,7 +286,7 @@ impl Declared {
         }
         for (name, mut key) in settings.keys {
             key.check().with_context(|| locate(root, &["keys", &name]).0)?;
-            key.file = file.path.with_file_name(&key.file);
+            key.file = key.file.map(|relative| file.path.with_file_name(relative));
             ensure!(self.keys.insert(name.clone(), key).is_none(), "key {name:?} is declared twice");
         }
         Ok(())
@@ -592,6 +596,8 @@ mod tests {
             ),
             ("keys: {a: {file: b, scopes: [write]}}", "keys.a: expected either tenants or all_tenants"),
             ("keys: {a: {file: b, scopes: [wirte], tenants: [c]}}", "keys.a.scopes[0]"),
+            ("keys: {a: {scopes: [write], tenants: [c]}}", "keys.a: expected either file or hash"),
+            ("keys: {a: {hash: saturn_a_b, scopes: [write], tenants: [c]}}", "keys.a: invalid hash"),
             ("tenant: {}", "f.yml: line 1: unknown key \"tenant\": expected rule groups"),
             ("groups: [{name: g, rules: [{record: a, expr: '('}]}]", "f.yml:1:46: group \"g\""),
             ("route: {receiver: missing}", "f.yml is invalid"),

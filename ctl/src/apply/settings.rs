@@ -9,10 +9,8 @@ use saturn_formats::decoders::IngestSettings;
 use saturn_model::TenantId;
 use saturn_ring::{AccessScope, Grant, SettingUnit, TenantLabel, TenantSetting};
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 
-/// A shorter secret could be guessed from its hash.
-const SECRET_CHARS_MIN: usize = 32;
+use crate::access::key_hash::KeyHash;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -35,7 +33,9 @@ pub(super) struct TenantSettings {
 #[serde(deny_unknown_fields)]
 pub(super) struct KeySettings {
     /// Relative to the settings file.
-    pub(super) file: PathBuf,
+    pub(super) file: Option<PathBuf>,
+    /// Replaces the file.
+    hash: Option<String>,
     scopes: Vec<AccessScope>,
     #[serde(default)]
     tenants: Vec<String>,
@@ -100,6 +100,9 @@ impl KeySettings {
     }
 
     pub(super) fn check(&self) -> anyhow::Result<()> {
+        ensure!(self.file.is_some() != self.hash.is_some(), "expected either file or hash");
+        self.hash.as_deref().map(KeyHash::parse).transpose()?;
+
         let scopes = BTreeSet::from_iter(self.scopes.iter().copied());
         ensure!(
             !scopes.is_empty(),
@@ -126,25 +129,15 @@ impl KeySettings {
         Ok(())
     }
 
-    /// Reads the key's file. Returns its ID and the parameters that store it, or `None` if it is skipped.
+    /// Returns the key's ID and the parameters that store it, or `None` if it is skipped.
     pub(super) fn read(&self, name: &str) -> anyhow::Result<Option<(String, KeyForm)>> {
-        if self.optional && matches!(self.file.try_exists(), Ok(false)) {
-            return Ok(None);
-        }
-        let key = crate::read_password(&self.file)?;
-        let parts = key.strip_prefix("saturn_").and_then(|rest| rest.split_once('_'));
-        let (id, secret) = parts
-            .filter(|(id, _)| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric()))
-            .filter(|(_, secret)| secret.len() >= SECRET_CHARS_MIN && secret.bytes().all(|byte| byte.is_ascii_graphic()))
-            .with_context(|| {
-                format!(
-                    "{} has no API key: expected saturn_ID_SECRET with a secret of at least {SECRET_CHARS_MIN} \
-                     characters, as `saturnctl key generate` prints",
-                    self.file.display()
-                )
-            })?;
-        let mut form =
-            vec![("name", name.to_owned()), ("digest", BASE64_STANDARD.encode(Sha256::digest(secret)))];
+        let KeyHash { id, digest } = match &self.file {
+            Some(file) if self.optional && matches!(file.try_exists(), Ok(false)) => return Ok(None),
+            Some(file) => KeyHash::of_key(&crate::read_password(file)?)
+                .with_context(|| format!("{} has no API key", file.display()))?,
+            None => KeyHash::parse(self.hash.as_deref().unwrap_or_default())?,
+        };
+        let mut form = vec![("name", name.to_owned()), ("digest", BASE64_STANDARD.encode(digest))];
         form.extend(self.scopes.iter().map(|scope| ("scope", scope.name().to_owned())));
         form.extend(self.tenants.iter().map(|tenant| ("tenant", tenant.clone())));
         form.extend(self.tenants.is_empty().then(|| ("all_tenants", "true".to_owned())));
@@ -152,7 +145,7 @@ impl KeySettings {
         if let Some(label) = &self.tenant_label {
             form.extend([("tenant_label", label.clone()), ("tenant_prefix", self.tenant_prefix.clone())]);
         }
-        Ok(Some((id.to_owned(), form)))
+        Ok(Some((id, form)))
     }
 }
 

@@ -99,7 +99,7 @@ fn inspect(args: &InspectArgs, output: Output) -> anyhow::Result<Exit> {
 fn print(output: Output, json: impl FnOnce() -> Value, table: impl FnOnce() -> String) -> anyhow::Result<()> {
     match output {
         Output::Json => output.print(&json(), Value::to_string),
-        Output::Table => output::print(&table()),
+        Output::Table | Output::Csv => output::print(&table()),
     }
 }
 

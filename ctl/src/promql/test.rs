@@ -48,7 +48,7 @@ pub(crate) fn run(args: &TestArgs, output: Output) -> anyhow::Result<Exit> {
         args.files.iter().map(|file| (file.display().to_string(), run(file))).collect();
     match output {
         Output::Json => output.print(&as_json(&scores), serde_json::Value::to_string)?,
-        Output::Table => output::print(&describe(&scores))?,
+        Output::Table | Output::Csv => output::print(&describe(&scores))?,
     };
     let is_passed = scores.iter().all(|(_, score)| score.failures.is_empty());
     Ok(if is_passed { Exit::Success } else { Exit::Problem })

@@ -6,13 +6,28 @@ use clap::Args;
 use saturn_proto::report::{TenantReport, UsageReport};
 
 use crate::api::ApiClient;
-use crate::terminal::exit::Exit;
-use crate::terminal::output::Output;
+use crate::month::MonthArgs;
+use crate::terminal::csv::{self, CsvRow};
+use crate::terminal::exit::{Exit, UsageError};
+use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::table::format_table;
 use crate::time::{self, DefaultRange, RangeArgs};
 
 const USAGE: &str = "/api/v1/status/usage";
 const LAST_DAY: DefaultRange = DefaultRange { length: Duration::from_secs(24 * 3600), age: Duration::ZERO };
+const HOUR: Duration = Duration::from_hours(1);
+const LONGER_THAN_A_MONTH: Duration = Duration::from_hours(32 * 24);
+/// The headings of [`counts`] in a table and in CSV.
+const COUNTS: [(&str, &str); 8] = [
+    ("SAMPLES", "samples"),
+    ("SERIES", "peak_series"),
+    ("SERIES-HOURS", "series_hours"),
+    ("HOSTS", "peak_hosts"),
+    ("QUERIES", "queries"),
+    ("SAMPLES READ", "samples_read"),
+    ("SAMPLES REJECTED", "samples_rejected"),
+    ("REQUESTS REJECTED", "requests_rejected"),
+];
 
 #[derive(Args)]
 pub(crate) struct UsageArgs {
@@ -21,49 +36,80 @@ pub(crate) struct UsageArgs {
     name: Option<String>,
     #[command(flatten)]
     range: RangeArgs,
-    /// Period that each row covers.
-    #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "1h")]
-    step: Duration,
+    #[command(flatten)]
+    month: MonthArgs,
+    /// Period that each row covers. Defaults to 1h, or to all of --month.
+    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
+    step: Option<Duration>,
+}
+
+impl UsageArgs {
+    /// The parameters for the time range and its periods.
+    fn periods(&self) -> Result<Vec<(&'static str, String)>, UsageError> {
+        let month = self.month.bounds_ms(time::now_ms())?;
+        let (start, end) = match month {
+            Some(month) if self.range.is_default() => month,
+            Some(_) => {
+                return Err(UsageError("--month cannot be used with --last, --start or --end".to_owned()));
+            }
+            None => self.range.bounds_ms(&LAST_DAY)?,
+        };
+
+        // The last period is cut off at the end.
+        let default_step = if month.is_some() { LONGER_THAN_A_MONTH } else { HOUR };
+        let step = self.step.unwrap_or(default_step).as_secs_f64();
+        let mut parameters = vec![("end", time::unix_seconds(end)), ("step", step.to_string())];
+        if month.is_some() || !self.range.is_default() {
+            parameters.push(("start", time::unix_seconds(start)));
+        }
+        Ok(parameters)
+    }
 }
 
 pub(super) async fn show(api: &ApiClient, args: &UsageArgs, output: Output) -> anyhow::Result<Exit> {
-    let (start, end) = args.range.bounds_ms(&LAST_DAY)?;
-    let mut parameters = vec![
-        ("start", time::unix_seconds(start)),
-        ("end", time::unix_seconds(end)),
-        ("step", args.step.as_secs_f64().to_string()),
-    ];
+    let mut parameters = args.periods()?;
     parameters.extend(args.name.iter().map(|name| ("tenant", name.clone())));
-    let usage: Vec<UsageReport> = api.report_with(USAGE, None, &parameters).await?;
-    output.print(&usage, |usage| describe(usage))?;
+    let response = api.get(USAGE, None, &parameters).await?;
+    for warning in &response.warnings {
+        print_stderr(&format!("warning: {warning}\n"));
+    }
+
+    let usage: Vec<UsageReport> = serde_json::from_value(response.data)?;
+    if output == Output::Csv {
+        let header = [&["from", "until", "tenant"][..], &COUNTS.map(|(_, name)| name)].concat();
+        csv::print(&header, usage.iter().map(csv_row))?;
+    } else {
+        output.print(&usage, |usage| describe(usage))?;
+    }
     Ok(Exit::Success)
+}
+
+fn counts(usage: &UsageReport) -> [u64; COUNTS.len()] {
+    [
+        usage.samples,
+        usage.series,
+        usage.series_hours,
+        usage.hosts,
+        usage.queries,
+        usage.read_samples,
+        usage.refused_samples,
+        usage.refused.values().map(|refused| refused.requests).sum(),
+    ]
+}
+
+fn csv_row(usage: &UsageReport) -> CsvRow {
+    CsvRow {
+        texts: vec![usage.from.clone(), usage.until.clone(), usage.tenant.clone()],
+        numbers: counts(usage).map(|count| Some(count as f64)).into(),
+    }
 }
 
 fn describe(usage: &[UsageReport]) -> String {
     let row = |usage: &UsageReport| {
-        let counts = [
-            usage.samples,
-            usage.series,
-            usage.hosts,
-            usage.queries,
-            usage.read_samples,
-            usage.refused_samples,
-            usage.refused.values().map(|refused| refused.requests).sum(),
-        ];
-        let counts = counts.map(|count| count.to_string());
+        let counts = counts(usage).map(|count| count.to_string());
         [usage.from.clone(), usage.tenant.clone()].into_iter().chain(counts).collect()
     };
-    let header = [
-        "FROM",
-        "TENANT",
-        "SAMPLES",
-        "SERIES",
-        "HOSTS",
-        "QUERIES",
-        "SAMPLES READ",
-        "SAMPLES REJECTED",
-        "REQUESTS REJECTED",
-    ];
+    let header = [&["FROM", "TENANT"][..], &COUNTS.map(|(title, _)| title)].concat();
     format_table(&header, &usage.iter().map(row).collect::<Vec<_>>())
 }
 

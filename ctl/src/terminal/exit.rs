@@ -30,7 +30,7 @@ Exit codes:
   0  success
   1  the command failed; see standard error
   2  invalid command line
-  3  a check found a problem (doctor, verify commands, promql diff, promql test, rules lint, ring can-stop)
+  3  a check found a problem (doctor, verify and diff commands, promql test, rules lint, ring can-stop, apply --exit-code)
   4  nothing was changed: the change would lose data or was not confirmed
   5  --wait timed out; shard moves continue in the background
   6  the result is incomplete: some nodes did not respond";

@@ -17,10 +17,11 @@ pub(crate) enum Output {
     // The variants have no doc comments, so that `--help` needs only one line per flag.
     Table,
     Json,
+    Csv,
 }
 
 impl Output {
-    /// Prints `result` as JSON, or as the text that `table` returns.
+    /// Prints `result` as JSON, or as the text that `table` returns. Reports print CSV themselves.
     pub(crate) fn print<T: Serialize + ?Sized>(
         self,
         result: &T,
@@ -28,7 +29,7 @@ impl Output {
     ) -> anyhow::Result<()> {
         match self {
             Self::Json => print(&(serde_json::to_string_pretty(result)? + "\n")),
-            Self::Table => print(&table(result)),
+            Self::Table | Self::Csv => print(&table(result)),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, eventually, now_ms};
 
@@ -66,6 +66,33 @@ async fn rules_in_shadow_mode_have_no_effect_until_they_are_activated() -> Resul
     ensure!(backfill.is_err_and(|error| error.to_string().contains("is in shadow mode")));
     ensure!(endpoint.query("{__name__=~'new:orders|ALERTS.*'}", now_ms()).await?.is_empty());
     ensure!(webhook.received().is_empty());
+
+    wait_for("both alerts fire", async || {
+        Ok(cluster.saturnctl(0, &["rules", "ls"])?.matches("firing (shadow)").count() == 2)
+    })
+    .await?;
+    // The other system has had `Orders` since Saturn did, and one alert that Saturn has not had.
+    let history = endpoint.data("/api/v1/alerts/history", &[("match[]", "{alertname='Orders'}")]).await?;
+    let fired: jiff::Timestamp = history["events"][0]["time"].as_str().context("an event")?.parse()?;
+    let recorded = |name, time_ms| {
+        let labels = [
+            ("__name__", "ALERTS"),
+            ("alertname", name),
+            ("alertstate", "firing"),
+            ("replica", "a"),
+            ("site", "eu"),
+        ];
+        Series::new(&labels, &[(time_ms, 1.0)])
+    };
+    let series = [recorded("Orders", fired.as_millisecond()), recorded("Missed", now_ms() - 1_800_000)];
+    endpoint.write(&series).await?.check(204, "")?;
+    let diff = ["alerts", "diff", "--last=1h", "--ignore-label=replica"];
+    let diff = cluster.saturnctl_command(0, &diff).output()?;
+    let listed = String::from_utf8(diff.stdout)?;
+    let rows = Vec::from_iter(listed.lines().skip(1));
+    let is_missed = |row: &str| row.contains(r#"5m   other system   {alertname="Missed", site="eu"}"#);
+    ensure!(matches!(rows[..], [row, "2 of 3 alerts agree."] if is_missed(row)), "{listed}");
+    ensure!(diff.status.code() == Some(3));
 
     let warnings = cluster.saturnctl_command(0, &["rules", "activate", "--all"]).output()?.stderr;
     let warnings = String::from_utf8(warnings)?;

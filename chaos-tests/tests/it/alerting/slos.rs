@@ -234,6 +234,16 @@ async fn a_past_period_is_computed_and_only_the_failing_route_fires() -> Result<
     let attainment = past["data"]["slos"][0]["series"][1]["attainment"].as_f64().context("no attainment")?;
     ensure!((attainment - 5.0 / 6.0).abs() < 0.01, "{past}");
 
+    let start = (now / 1000 - 140 * 60).to_string();
+    let longer = endpoint.data("/api/v1/slos", &[("since", &start), ("time", &time)]).await?;
+    let attainment = longer["slos"][0]["series"][1]["attainment"].as_f64().context("no attainment")?;
+    ensure!((attainment - 0.9).abs() < 0.01, "{longer}");
+
+    // The month that has just begun might have no requests yet.
+    let month = jiff::Timestamp::from_millisecond(now - 300_000)?.strftime("%Y-%m").to_string();
+    let csv = cluster.saturnctl(0, &["slo", "ls", "--month", &month, "-o", "csv"])?;
+    ensure!(csv.contains(r#"web,errors,"route=""bad""",0.99,0,-9"#), "{csv}");
+
     let listed = eventually("the alert fires", LIMIT, async || {
         Ok(Some(cluster.saturnctl(0, &["slo", "ls"])?).filter(|listed| listed.contains("firing")))
     })

@@ -1,9 +1,10 @@
 //! Tests `saturnctl apply`, and the `load` commands with folders and manifests.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, Endpoint, now_ms};
 use saturn_proto::operator;
+use sha2::{Digest as _, Sha256};
 
 const SETTINGS: &str = "
 replication_factor: 1
@@ -58,6 +59,19 @@ async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
         anyhow::Ok(endpoint.send(request.bearer_auth(key.trim()).body("orders 1\n")).await?.status)
     };
     ensure!(write().await? == 204);
+
+    let (id, secret) = key.trim().trim_start_matches("saturn_").split_once('_').context("a key")?;
+    let hash = format!("hash: '{id}:{}'", hex::encode(Sha256::digest(secret)));
+    save("cluster.yml", &SETTINGS.replace("file: prometheus.key", &hash))?;
+    let drift = || {
+        let args = ["apply", &folder.display().to_string(), "--prune", "--dry-run", "--exit-code"]
+            .map(str::to_owned);
+        anyhow::Ok(cluster.saturnctl_command(0, &args.each_ref().map(String::as_str)).output()?.status.code())
+    };
+    ensure!(drift()? == Some(0));
+    ctl("tenant set --tenant shop series_max=5")?;
+    ensure!(drift()? == Some(3));
+    ensure!(ctl("apply DIR")?.starts_with("update settings") && write().await? == 204);
 
     save("cluster.yml", &SETTINGS.replace("file: prometheus.key", "file: missing.key, optional: true"))?;
     ensure!(ctl("apply DIR --prune")?.starts_with("0 changes") && write().await? == 204);

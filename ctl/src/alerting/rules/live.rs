@@ -93,7 +93,7 @@ impl ReadSource {
 /// Prints a YAML document as it is, or converted to JSON.
 pub(crate) fn print_yaml(text: &str, output: Output) -> anyhow::Result<()> {
     match output {
-        Output::Table => output::print_file(text),
+        Output::Table | Output::Csv => output::print_file(text),
         Output::Json => output.print(&serde_saphyr::from_str::<serde_json::Value>(text)?, |_| String::new()),
     }
 }

@@ -162,7 +162,7 @@ pub(super) async fn apply(
     }
     match output {
         Output::Json => output.print(&accepted, describe)?,
-        Output::Table => print(&outcome(change, &accepted))?,
+        Output::Table | Output::Csv => print(&outcome(change, &accepted))?,
     };
     Ok(Exit::Success)
 }
