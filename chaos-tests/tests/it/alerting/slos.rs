@@ -238,6 +238,9 @@ async fn a_past_period_is_computed_and_only_the_failing_route_fires() -> Result<
     let longer = endpoint.data("/api/v1/slos", &[("since", &start), ("time", &time)]).await?;
     let attainment = longer["slos"][0]["series"][1]["attainment"].as_f64().context("no attainment")?;
     ensure!((attainment - 0.9).abs() < 0.01, "{longer}");
+    ensure!(longer["slos"][0]["periodStart"] == now / 1000 - 140 * 60, "{longer}");
+    let without_time = endpoint.get("/api/v1/slos", &[("since", &start)]).await?;
+    ensure!(without_time.status == 400 && without_time.text.contains("since"), "{without_time:?}");
 
     // The month that has just begun might have no requests yet.
     let month = jiff::Timestamp::from_millisecond(now - 300_000)?.strftime("%Y-%m").to_string();

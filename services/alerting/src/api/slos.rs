@@ -59,7 +59,7 @@ struct SloStatus {
     labels: LabelMap,
     objective: f64,
     period_seconds: i64,
-    /// The beginning of the current period in Unix seconds, if it follows a calendar.
+    /// The beginning of the period in Unix seconds, if it follows a calendar or was given in `since`.
     period_start: Option<i64>,
     /// The time zone of that calendar.
     time_zone: Option<String>,
@@ -304,7 +304,7 @@ impl Alerting {
             labels: slo.labels().clone(),
             objective: slo.objective(),
             period_seconds: slo.period_ms() / 1000,
-            period_start: slo.calendar().map(|calendar| calendar.start_ms(end_ms) / 1000),
+            period_start: (start.is_some() || slo.calendar().is_some()).then_some(period_ms.start / 1000),
             time_zone: slo.calendar().map(|calendar| calendar.time_zone().to_owned()),
             interval_seconds: slo.interval_ms() / 1000,
             state,
@@ -344,7 +344,7 @@ pub(super) async fn list(
         time.is_none_or(|time| !(1..=RANGE_MS_MAX).contains(&time.0.saturating_sub(start.0)))
     }) {
         return Err(ApiError::parameter(
-            "start",
+            "since",
             "expected a time within ten years before the parameter time",
         ));
     }
