@@ -7,6 +7,9 @@ use jiff::{Span, Timestamp};
 
 use crate::terminal::exit::UsageError;
 
+/// The error for a report that does not cover the requested month.
+pub(crate) const OTHER_PERIOD: &str = "the node has reported on another period than the month: upgrade it";
+
 #[derive(Args)]
 pub(crate) struct MonthArgs {
     /// Report on a calendar month, such as 2026-12, or `last`.

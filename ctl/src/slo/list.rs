@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::ensure;
 use clap::Args;
 use saturn_promql::format_duration;
 use serde::Deserialize;
 
 use super::PATH;
 use crate::api::{ApiClient, TenantArg};
-use crate::month::MonthArgs;
+use crate::month::{MonthArgs, OTHER_PERIOD};
 use crate::terminal::csv::{self, CsvRow};
 use crate::terminal::escape;
 use crate::terminal::exit::Exit;
@@ -75,7 +76,8 @@ impl Row<'_> {
     /// The name, objective, attainment and remaining budget.
     fn cells(&self) -> [String; 4] {
         let Self { slo, series } = self;
-        let (id, labels) = (format!("{}/{}", slo.service, slo.name), self.labels());
+        let id = format!("{}/{}", slo.service, slo.name);
+        let labels = self.labels();
         [
             if labels.is_empty() { id } else { format!("{id}{{{labels}}}") },
             format!("{}%", (slo.objective * 1e10).round() / 1e8),
@@ -158,6 +160,9 @@ pub(super) async fn run(api: &ApiClient, args: &ListArgs, output: Output) -> any
     let parameters = Vec::from_iter(range.into_iter().flatten());
     let json = api.get(PATH, args.tenant.name(), &parameters).await?.data["slos"].take();
     let slos: Vec<SloStatus> = serde_json::from_value(json.clone())?;
+    if let Some((start_ms, _)) = month {
+        ensure!(slos.iter().all(|slo| slo.period_start == Some(start_ms / 1000)), OTHER_PERIOD);
+    }
 
     if output == Output::Csv {
         let header = ["service", "slo", "labels", "objective", "attainment", "budget_left"];

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::Args;
+use jiff::Timestamp;
 use saturn_proto::report::{TenantReport, UsageReport};
 
 use crate::api::ApiClient;
-use crate::month::MonthArgs;
+use crate::month::{MonthArgs, OTHER_PERIOD};
 use crate::terminal::csv::{self, CsvRow};
 use crate::terminal::exit::{Exit, UsageError};
 use crate::terminal::output::{Output, print_stderr};
@@ -45,8 +47,7 @@ pub(crate) struct UsageArgs {
 
 impl UsageArgs {
     /// The parameters for the time range and its periods.
-    fn periods(&self) -> Result<Vec<(&'static str, String)>, UsageError> {
-        let month = self.month.bounds_ms(time::now_ms())?;
+    fn periods(&self, month: Option<(i64, i64)>) -> Result<Vec<(&'static str, String)>, UsageError> {
         let (start, end) = match month {
             Some(month) if self.range.is_default() => month,
             Some(_) => {
@@ -67,7 +68,8 @@ impl UsageArgs {
 }
 
 pub(super) async fn show(api: &ApiClient, args: &UsageArgs, output: Output) -> anyhow::Result<Exit> {
-    let mut parameters = args.periods()?;
+    let month = args.month.bounds_ms(time::now_ms())?;
+    let mut parameters = args.periods(month)?;
     parameters.extend(args.name.iter().map(|name| ("tenant", name.clone())));
     let response = api.get(USAGE, None, &parameters).await?;
     for warning in &response.warnings {
@@ -75,6 +77,13 @@ pub(super) async fn show(api: &ApiClient, args: &UsageArgs, output: Output) -> a
     }
 
     let usage: Vec<UsageReport> = serde_json::from_value(response.data)?;
+    if let Some((start_ms, end_ms)) = month {
+        let is_in_month = |text: &str| {
+            text.parse().is_ok_and(|time: Timestamp| (start_ms..=end_ms).contains(&time.as_millisecond()))
+        };
+        ensure!(usage.iter().all(|row| is_in_month(&row.from) && is_in_month(&row.until)), OTHER_PERIOD);
+    }
+
     if output == Output::Csv {
         let header = [&["from", "until", "tenant"][..], &COUNTS.map(|(_, name)| name)].concat();
         csv::print(&header, usage.iter().map(csv_row))?;

@@ -38,7 +38,8 @@ async fn a_report_counts_exactly_its_range() -> Result<()> {
         ensure!(csv.lines().count() == 2 && csv.trim_end().ends_with(expected), "{zone}: {csv}");
     }
 
-    let (start, end) = ((start_ms + 7 * MINUTE_MS) / 1000, (start_ms + 5 * HOUR_MS) / 1000);
+    let start = (start_ms + 7 * MINUTE_MS) / 1000;
+    let end = (start_ms + 5 * HOUR_MS) / 1000;
     for (step, expected) in [("2h", &[1200, 1200, 530][..]), ("31d", &[2930])] {
         let rows: Vec<Value> =
             serde_json::from_str(&usage(&format!("--start {start} --end {end} --step {step} -o json"))?)?;

@@ -67,7 +67,8 @@ pub(super) async fn run(api: &ApiClient, args: &DiffArgs, output: Output) -> any
     let range = start..end.min(time::now_ms());
     ensure!(!range.is_empty(), "the time range is empty or in the future");
 
-    let (tenant, tolerance_ms) = (args.tenant.name(), time::millis(args.tolerance));
+    let tenant = args.tenant.name();
+    let tolerance_ms = time::millis(args.tolerance);
     let step_ms = (tolerance_ms / STEPS_PER_TOLERANCE).max(1000);
     let saturn = firing::of_rules(api, tenant, &range).await?.without(&args.ignored_labels);
     let other = firing::of_alerts_series(api, tenant, &range, step_ms).await?.without(&args.ignored_labels);
