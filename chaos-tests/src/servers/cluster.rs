@@ -538,6 +538,10 @@ impl Cluster {
     pub fn kill9(&mut self, index: usize) -> Result<()> {
         self.process(index)?.kill9()?;
         self.nodes[index].process = None;
+        // The others rightly warn of it, unless it is back before they notice.
+        if self.nodes.iter().any(|node| node.process.is_some()) {
+            self.tolerate(LogTolerance::Warnings);
+        }
         Ok(())
     }
 
@@ -548,12 +552,10 @@ impl Cluster {
                 process.signal_kill()?;
             }
         }
-        for index in 0..self.nodes.len() {
-            if self.nodes[index].process.is_some() {
-                self.kill9(index)?;
-            }
-        }
-        Ok(())
+        self.nodes
+            .iter_mut()
+            .filter_map(|node| node.process.take())
+            .try_for_each(|mut process| process.kill9())
     }
 
     /// Ends a node with SIGTERM; it must end in time and without an error.
