@@ -97,6 +97,9 @@ struct Progress {
     round_done: u64,
     /// The shards of that round.
     shards_done: Option<Vec<u16>>,
+    /// The shards of the latest requested round, once it has succeeded. A regular round leaves out the newest samples and
+    /// running imports, so it does not save a shard whose leadership has come here since the request.
+    shards_saved: Vec<u16>,
     done_ms: Option<i64>,
     /// The time before which the archive has the samples of those shards.
     covered_ms: Option<i64>,
@@ -112,6 +115,22 @@ struct Progress {
 }
 
 impl Progress {
+    fn begin_round(&mut self, plan: RoundPlan) {
+        self.round += 1;
+        if plan.is_requested {
+            self.shards_saved.clear();
+        }
+    }
+
+    /// Records that the current round has archived all that its plan includes.
+    fn finish_round(&mut self, plan: RoundPlan, shards: Vec<u16>) {
+        self.round_done = self.round;
+        if plan.is_requested {
+            self.shards_saved.clone_from(&shards);
+        }
+        self.shards_done = Some(shards);
+    }
+
     /// Forgets the shards that other nodes lead now.
     fn retain_led(&mut self, leads: &[Leadership]) {
         let is_led = |shard: &ShardId| leads.iter().any(|lead| lead.shard == *shard);
@@ -200,7 +219,7 @@ impl Archiver {
             self.refresh(&serving);
 
             if archived.as_ref().is_ok_and(Vec::is_empty) {
-                self.record_success(&leads, covered_ms);
+                self.record_success(&leads, plan, covered_ms);
             }
             let is_retry_due = self.record_problems(archived, plan);
             let pause = Intervals::get().archive;
@@ -212,8 +231,9 @@ impl Archiver {
     /// Counts a round. A successful round includes the samples from before each request that saw a lower number.
     fn plan_round(&self, has_new_shards: bool) -> RoundPlan {
         let mut progress = self.progress.lock();
-        progress.round += 1;
-        self.schedule.lock().next(Instant::now(), has_new_shards)
+        let plan = self.schedule.lock().next(Instant::now(), has_new_shards);
+        progress.begin_round(plan);
+        plan
     }
 
     /// Flushes the head, if the round must include the newest samples.
@@ -257,7 +277,7 @@ impl Archiver {
         }
     }
 
-    fn record_success(&self, leads: &[Leadership], covered_ms: i64) {
+    fn record_success(&self, leads: &[Leadership], plan: RoundPlan, covered_ms: i64) {
         let mut progress = self.progress.lock();
         if progress.error.take().is_some() {
             tracing::info!("the archive is up to date again");
@@ -274,8 +294,7 @@ impl Archiver {
         let now_ms = self.clock.now_ms();
         progress.done_ms = Some(now_ms);
         progress.pending = Default::default();
-        progress.round_done = progress.round;
-        progress.shards_done = Some(shards);
+        progress.finish_round(plan, shards);
         self.metrics.done.set(now_ms as f64 / 1000.0);
     }
 
@@ -300,10 +319,7 @@ impl Archiver {
                 let worst = pending.iter().find(|pending| pending.is_loss).unwrap_or(&pending[0]).clone();
                 progress.pending = (pending, progress.pending.1 + 1);
                 if !worst.is_loss && progress.pending.1 < RETRIES_MAX {
-                    self.schedule.lock().request(RoundPlan {
-                        includes_open_windows: plan.includes_open_windows,
-                        ..RoundPlan::default()
-                    });
+                    self.schedule.lock().request(RoundPlan { accepts_loss: false, ..plan });
                     return true;
                 }
                 let advice = if worst.is_loss {
@@ -436,7 +452,7 @@ impl Archiver {
             report.done_ms = progress.done_ms;
             report.round = progress.round;
             report.round_done = progress.round_done;
-            report.shards_done.clone_from(&progress.shards_done);
+            report.shards_done = progress.shards_done.is_some().then(|| progress.shards_saved.clone());
             report.pending = progress.pending_objects().take(PENDING_REPORTED_MAX).collect();
             report.covered_ms = progress.covered_ms;
             report.cleanup_error.clone_from(&progress.cleanup_error);
@@ -465,5 +481,28 @@ impl Archiver {
             report.shards += is_here;
         }
         report
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_that_arrives_after_a_request_is_not_saved_by_a_regular_round() {
+        let requested = RoundPlan { is_requested: true, ..RoundPlan::default() };
+        let mut progress = Progress::default();
+        for (plan, shards) in [(requested, vec![1]), (RoundPlan::default(), vec![0, 1])] {
+            progress.begin_round(plan);
+            progress.finish_round(plan, shards);
+        }
+        assert_eq!(progress.round_done, 2);
+        assert_eq!(progress.shards_saved, [1]);
+
+        // The next request fails, and a regular round succeeds.
+        progress.begin_round(requested);
+        progress.begin_round(RoundPlan::default());
+        progress.finish_round(RoundPlan::default(), vec![0, 1]);
+        assert!(progress.shards_saved.is_empty());
     }
 }

@@ -31,7 +31,7 @@ pub struct ArchiveNodeReport {
     pub round: u64,
     /// Number of the latest round that archived everything.
     pub round_done: u64,
-    /// The shards that this node led in that round. `None` before it.
+    /// The shards that the latest round at an operator's request has archived. `None` before any round has succeeded.
     pub shards_done: Option<Vec<u16>>,
     /// Days and windows that are to be archived.
     pub waiting: u64,
