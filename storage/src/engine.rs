@@ -522,6 +522,11 @@ impl Engine {
         self.inner.store.wal().recovered_position()
     }
 
+    /// The duration of the latest sync of the WAL.
+    pub fn last_sync_time(&self) -> Duration {
+        self.inner.store.wal().last_sync_time()
+    }
+
     /// The engine's current statistics.
     pub fn stats(&self) -> EngineStats {
         let store = &self.inner.store;

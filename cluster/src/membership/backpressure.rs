@@ -49,11 +49,12 @@ impl Backpressure {
         ClientWriteGuard { backpressure: self, number }
     }
 
-    /// Whether clients of this node wait too long. The time until the placement was last stored does not count: writes
-    /// wait for that while shards move, and one slow disk would then delay the writes of all nodes.
-    pub(crate) fn is_overloaded(&self, placement_idle_time: Duration) -> bool {
+    /// Whether clients of this node wait too long. One slow disk must not delay the writes of all nodes, so two waits do
+    /// not count: any while the WAL is slow to sync, and the one for the placement to be stored while shards move.
+    pub(crate) fn is_overloaded(&self, placement_idle_time: Duration, wal_sync_time: Duration) -> bool {
         let longest_wait = self.writes.lock().first_key_value().map(|(_, began)| began.elapsed());
-        longest_wait.is_some_and(|wait| wait.min(placement_idle_time) >= OVERLOADED_AFTER)
+        wal_sync_time < OVERLOADED_AFTER
+            && longest_wait.is_some_and(|wait| wait.min(placement_idle_time) >= OVERLOADED_AFTER)
     }
 
     /// Records a peer's report of whether it is overloaded.
@@ -77,22 +78,23 @@ mod tests {
     fn the_oldest_write_counts() {
         let backpressure = Backpressure::default();
         let (old, new) = (backpressure.begin(), backpressure.begin());
-        assert!(!backpressure.is_overloaded(Duration::MAX));
+        assert!(!backpressure.is_overloaded(Duration::MAX, Duration::ZERO));
         backpressure.writes.lock().insert(old.number, Instant::now() - OVERLOADED_AFTER);
-        assert!(backpressure.is_overloaded(Duration::MAX));
+        assert!(backpressure.is_overloaded(Duration::MAX, Duration::ZERO));
         drop(old);
-        assert!(!backpressure.is_overloaded(Duration::MAX));
+        assert!(!backpressure.is_overloaded(Duration::MAX, Duration::ZERO));
         drop(new);
         assert!(backpressure.writes.lock().is_empty());
     }
 
     #[test]
-    fn the_wait_for_the_placement_does_not_count() {
+    fn waits_with_a_slow_disk_do_not_count() {
         let backpressure = Backpressure::default();
         let write = backpressure.begin();
         backpressure.writes.lock().insert(write.number, Instant::now() - 5 * OVERLOADED_AFTER);
-        assert!(!backpressure.is_overloaded(OVERLOADED_AFTER / 2));
-        assert!(backpressure.is_overloaded(OVERLOADED_AFTER));
+        assert!(!backpressure.is_overloaded(OVERLOADED_AFTER / 2, Duration::ZERO));
+        assert!(backpressure.is_overloaded(OVERLOADED_AFTER, OVERLOADED_AFTER / 2));
+        assert!(!backpressure.is_overloaded(Duration::MAX, OVERLOADED_AFTER));
     }
 
     #[test]

@@ -94,6 +94,7 @@ struct Shared {
     permits: Arc<Semaphore>,
     /// Bytes of each log file, by number.
     sizes: Mutex<BTreeMap<u64, u64>>,
+    last_sync_time: Mutex<Duration>,
     metrics: Arc<Metrics>,
     /// The number of upcoming syncs that fail.
     #[cfg(test)]
@@ -154,6 +155,7 @@ impl Wal {
             wakeup: Condvar::new(),
             permits: Arc::new(Semaphore::new(permit)),
             sizes: Mutex::new(replayed.sizes.clone()),
+            last_sync_time: Mutex::default(),
             metrics,
             options: options.clone(),
             #[cfg(test)]
@@ -165,6 +167,10 @@ impl Wal {
             .spawn(move || writer.run_guarded())
             .map_err(starting)?;
         Ok(Self { shared, recovered: replayed.end(), thread: Mutex::new(Some(thread)) })
+    }
+
+    pub(crate) fn last_sync_time(&self) -> Duration {
+        *self.shared.last_sync_time.lock()
     }
 
     /// Acquires a permit for `bytes` bytes of queue capacity. Call this before taking any lock.
@@ -701,6 +707,7 @@ impl Writer {
     fn sync(&mut self) -> io::Result<()> {
         let started = Instant::now();
         self.sync_file()?;
+        *self.shared.last_sync_time.lock() = started.elapsed();
         let metrics = &self.shared.metrics;
         metrics.wal_fsync_duration.observe(started.elapsed().as_secs_f64());
         let bytes = self.unsynced.file_bytes;
