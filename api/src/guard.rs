@@ -110,9 +110,14 @@ impl Guard {
         // Documents have a version history that names their authors.
         let in_body = form_urlencoded::parse(if form_used.get() { &form } else { b"" });
         let parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).chain(in_body);
-        let parameters = Vec::from_iter(parameters);
+        let mut parameters = Vec::from_iter(parameters);
+        let Description { action, object, tenants, selectors } = note.description();
+        if let Some(selectors) = selectors {
+            parameters.retain(|(name, _)| name != "match[]");
+            parameters.push(("match[]".into(), selectors.into()));
+        }
+
         let named = parameters.iter().find(|(name, _)| OBJECT_PARAMETERS.contains(&&**name));
-        let Description { action, object, tenants } = note.description();
         let entry = AuditEntry {
             action,
             object: named.filter(|_| object.is_empty()).map_or(object, |(_, value)| value.to_string()),

@@ -302,7 +302,8 @@ impl Peer for PeerService {
         let append = tokio::spawn(appending.in_current_span());
         let replies = append.await.map_err(|e| Status::internal(e.to_string()))?;
 
-        let is_overloaded = self.peer_health.backpressure().is_overloaded(placement.idle_time(), engine.last_sync_time());
+        let is_overloaded =
+            self.peer_health.backpressure().is_overloaded(placement.idle_time(), engine.last_sync_time());
         let mut reply =
             wire::append_reply_message(replies, Some(self.positions.own_message()), is_overloaded);
         received.wanted.add_to(&mut reply, &engine);

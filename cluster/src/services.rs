@@ -13,6 +13,7 @@ mod accounting;
 pub(crate) mod calls;
 pub mod documents;
 pub(crate) mod entries;
+pub(crate) mod erasure;
 pub mod families;
 pub mod imports;
 pub(crate) mod leader_map;

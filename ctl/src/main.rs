@@ -113,7 +113,7 @@ enum Command {
     /// Run PromQL queries, and list or cancel running queries.
     #[command(subcommand)]
     Query(query::QueryCommand),
-    /// List the series that match selectors. Covers the last hour by default.
+    /// List, delete or erase the series that match selectors. A list covers the last hour by default.
     Series(series::SeriesArgs),
     /// List label names or the values of one label. Covers the last hour by default.
     Labels(series::LabelsArgs),
@@ -345,6 +345,9 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
     let api = connect();
     match cli.command {
         Command::Query(command) => query::run(&api?, &command, cli.output).await,
+        Command::Series(series::SeriesArgs { command: Some(command), .. }) => {
+            tenant::deletion::run(&api?, &command, cli.output).await
+        }
         Command::Series(args) => series::series(&api?, &args, cli.output).await,
         Command::Labels(args) => series::labels(&api?, &args, cli.output).await,
         Command::Ring(command) => ring::run(&api?, command, cli.output).await,
@@ -407,9 +410,8 @@ mod tests {
     fn commands(parent: &str, command: &clap::Command, found: &mut Vec<(String, clap::Command)>) {
         for child in command.get_subcommands().filter(|child| child.get_name() != "help") {
             let path = format!("{parent} {}", child.get_name());
-            if child.is_subcommand_required_set() {
-                commands(&path, child, found);
-            } else {
+            commands(&path, child, found);
+            if !child.is_subcommand_required_set() {
                 found.push((path, child.clone()));
             }
         }
@@ -456,15 +458,19 @@ mod tests {
         assert!(temp_dir.path().join("ca.crt").exists());
     }
 
-    /// A row for each command that has no subcommands.
+    /// A row for each command that takes arguments or has no subcommands.
     fn rows(path: &str, command: &clap::Command) -> String {
         let row = |child: &clap::Command| {
             let path = format!("{path}{}", child.get_name());
-            if child.has_subcommands() {
-                return rows(&format!("{path} "), child);
+            let below = rows(&format!("{path} "), child);
+            if child.has_subcommands() && child.get_positionals().next().is_none() {
+                return below;
             }
             let about = child.get_about().map(ToString::to_string).unwrap_or_default();
-            format!("| `{path}` | {} |\n", about.split(". ").next().unwrap_or_default().replace('|', "\\|"))
+            format!(
+                "| `{path}` | {} |\n{below}",
+                about.split(". ").next().unwrap_or_default().replace('|', "\\|")
+            )
         };
         command.get_subcommands().map(row).collect()
     }

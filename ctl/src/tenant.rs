@@ -1,5 +1,6 @@
 //! `saturnctl tenant`: manages tenant settings, and shows the usage and shards of tenants.
 
+pub(crate) mod deletion;
 pub(crate) mod expiry;
 mod lifecycle;
 pub(crate) mod metrics;
@@ -27,11 +28,11 @@ pub(crate) enum TenantCommand {
 Example:
   saturnctl tenant create payments retention=90d series_max=200000 > payments.key")]
     Create(lifecycle::CreateArgs),
-    /// Show tenant usage: samples, active series, hosts and queries.
+    /// Show tenant usage: samples, active series, stored bytes, hosts and queries.
     #[command(after_help = "\
 Examples:
   saturnctl tenant usage payments
-  saturnctl tenant usage --month last --time-zone Europe/Berlin -o csv")]
+  saturnctl tenant usage shop --by team --month last --time-zone Europe/Berlin -o csv")]
     Usage(usage::UsageArgs),
     /// Show rejected writes by tenant, sender and reason, with examples and remedies.
     #[command(after_help = "\
@@ -72,7 +73,7 @@ Examples:
         settings: Vec<String>,
         #[command(flatten)]
         whose: TenantTarget,
-        /// Change nothing, and compare the new limits with the tenant's usage in the last day.
+        /// Change nothing, and compare the new limits and retention with the tenant's usage.
         #[arg(long, conflicts_with = "all")]
         dry_run: bool,
         /// Do not ask for confirmation if stored samples would expire. Required if there is no terminal.
@@ -238,7 +239,7 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
             let proposed = preview(api, Some(name), &pairs("set", settings)).await?;
             let compared = usage::compare(api, name, &current, &proposed).await?;
             let expiring: String = proposed.expiring.iter().map(|line| format!("{line}\n")).collect();
-            output.print(&proposed, |_| compared + &expiring)?;
+            output.print(&proposed, |_| compared + &expiring + &usage::describe_projection(&proposed))?;
             return Ok(Exit::Success);
         }
         TenantCommand::Set { settings, whose, yes, .. } => {
@@ -251,7 +252,7 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
     };
     output.print(&report, |report| match command {
         TenantCommand::Set { settings, .. } | TenantCommand::Unset { settings, .. } => {
-            describe_changed(report, settings)
+            describe_changed(report, settings) + &usage::describe_projection(report)
         }
         _ => describe_settings(report),
     })?;
@@ -262,7 +263,7 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
 fn describe_changed(report: &TenantReport, changes: &[String]) -> String {
     let is_changed = |name: &str| {
         changes.iter().any(|change| {
-            change.starts_with(name) || (change.starts_with(RETENTION) && name.starts_with(RETENTION))
+            change.starts_with(name) || (change.starts_with(RETENTION) && name.contains(RETENTION))
         })
     };
     let settings = report.settings.iter().filter(|setting| is_changed(&setting.name));
@@ -454,6 +455,7 @@ mod tests {
             settings: vec![setting("retention", "15d", "all tenants")],
             blocked_queries: Vec::new(),
             expiring: Vec::new(),
+            projected_disk: None,
         };
         let settings = vec![setting("retention", "30d", "tenant"), setting("shards", "8", "tenant")];
         let one = TenantReport {
@@ -461,6 +463,7 @@ mod tests {
             settings,
             blocked_queries: Vec::new(),
             expiring: Vec::new(),
+            projected_disk: None,
         };
         assert_eq!(
             describe_all(&[all, one.clone()]),

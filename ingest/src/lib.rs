@@ -24,6 +24,7 @@ mod dedup;
 mod delays;
 mod deltas;
 mod dictionaries;
+mod ended_series;
 mod error;
 mod expiry;
 mod ha_tracker;

@@ -1,10 +1,9 @@
-//! Tells readers which ingest rule removes a metric or label that they ask for.
+//! Tells readers which ingest rule removes a metric or label that they ask for, and under which other names it is stored.
 
 use saturn_aggregation::{AggregationRule, AggregationRules, InputStorage};
-use saturn_formats::prometheus::relabel::{
-    MetricRemoval, RelabelRule, rule_dropping_label, rule_removing_metric,
-};
-use saturn_model::{METRIC_NAME, Matcher, TenantId};
+use saturn_formats::decoders::IngestSettings;
+use saturn_formats::prometheus::relabel::{MetricRemoval, rule_dropping_label, rule_removing_metric};
+use saturn_model::{METRIC_NAME, Matcher, MetricAliases, TenantId};
 
 use crate::state::Ingest;
 
@@ -12,6 +11,14 @@ use crate::state::Ingest;
 const ID: &str = "err-saturn-input-removed";
 
 impl Ingest {
+    /// The renamed metrics of a tenant.
+    pub fn aliases(&self, tenant: &TenantId) -> MetricAliases {
+        let configs = self.state.serving().ok().map(|serving| serving.coordinator.tenants());
+        let configs = configs.filter(|configs| !configs.ingest(Some(tenant)).is_empty());
+        let parsed = configs.and_then(|configs| self.settings.get(&configs, tenant).ok());
+        parsed.map(|(settings, _)| settings.metric_aliases.clone()).unwrap_or_default()
+    }
+
     /// A warning if an ingest rule of the tenant removes a metric that a selector names, or one of these labels of it.
     pub fn removal_warning(
         &self,
@@ -28,9 +35,7 @@ impl Ingest {
         let names = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
         let removal = names.filter_map(Matcher::literal_values).flatten().find_map(|metric| {
             let reader = Reader { metric, matchers, labels };
-            reader
-                .aggregated(&rules.all)
-                .or_else(|| reader.relabeled(&settings.metric_relabel_configs, &rules.all))
+            reader.aggregated(&rules.all).or_else(|| reader.relabeled(&settings, &rules.all))
         })?;
         Some(format!("{removal}: see `saturnctl tenant ingest --tenant {tenant}` ({ID})"))
     }
@@ -75,19 +80,24 @@ impl Reader<'_> {
         ))
     }
 
-    fn relabeled(&self, rules: &[RelabelRule], aggregations: &AggregationRules) -> Option<String> {
-        let metric = self.metric;
+    fn relabeled(&self, settings: &IngestSettings, aggregations: &AggregationRules) -> Option<String> {
+        let (metric, rules) = (self.metric, &settings.metric_relabel_configs);
         // The results of rules are not relabeled.
         let is_recorded = metric.contains(':') || metric.starts_with("ALERTS") || metric == "sloth_slo_info";
         if is_recorded || aggregations.writer_of(metric).is_some() {
             return None;
         }
 
-        if let Some((at, removal)) = rule_removing_metric(rules, metric) {
+        let is_aliased = |removal: &MetricRemoval| matches!(removal, MetricRemoval::Renamed(name) if settings.metric_aliases.of(metric).any(|alias| alias == name));
+        if let Some((at, removal)) =
+            rule_removing_metric(rules, metric).filter(|(_, removal)| !is_aliased(removal))
+        {
             let effect = match removal {
                 MetricRemoval::Dropped => format!("drops incoming samples of {metric:.200}"),
                 MetricRemoval::Renamed(name) => {
-                    format!("stores incoming samples of {metric:.200} as {name:.200}")
+                    format!(
+                        "stores incoming samples of {metric:.200} as {name:.200}, which is not among its metric_aliases"
+                    )
                 }
             };
             return Some(format!("the ingest rule metric_relabel_configs[{at}] {effect}"));
@@ -153,9 +163,7 @@ aggregation:
             let metric = selector.split('{').next().expect("a name");
             let reader = Reader { metric, matchers: &matchers, labels };
 
-            let found = reader
-                .aggregated(&rules)
-                .or_else(|| reader.relabeled(&settings.metric_relabel_configs, &rules));
+            let found = reader.aggregated(&rules).or_else(|| reader.relabeled(&settings, &rules));
             match (&found, expected) {
                 (Some(found), Some(expected)) => assert!(found.contains(expected), "{found}"),
                 _ => assert_eq!(found.as_deref(), expected, "{selector}"),

@@ -1,5 +1,7 @@
 //! Handles the requests that other nodes send to this node as a shard leader, and runs the background tasks.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use prost::Message;
@@ -13,7 +15,7 @@ use crate::import::{day_lease, progress, tier_marks};
 use crate::rpc::{self, LeaderRequest, encode};
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
-use crate::{aggregate_handover, aggregate_writer, aggregation, pushgateway};
+use crate::{aggregate_handover, aggregate_writer, aggregation, ended_series, pushgateway};
 
 const ENTRIES: [KeyFamily; 3] = [
     family("pairs/TENANT/*", Quota::Of(EntryKind::Agents), Backup::OnChange, Standby::Local),
@@ -29,6 +31,7 @@ impl Ingest {
         services.declare(&progress::ENTRIES);
         services.declare(&day_lease::ENTRIES);
         services.declare(&tier_marks::ENTRIES);
+        services.register_erasable_entries(Arc::new(self.clone()));
         services.register(tier_marks::SERVICE, self, tier_marks::handle);
         services.register(day_lease::SERVICE, self, day_lease::handle);
         services.register(progress::SERVICE, self, progress::handle);
@@ -47,6 +50,7 @@ impl Ingest {
                 evict_idle_fingerprints(&self.fingerprints),
                 self.leaders.evict_idle(),
                 journal::expire(&node),
+                ended_series::follow_settings(&node),
                 pushgateway::keep_alive(&self, &node),
                 aggregate_writer::write_outputs(&self),
                 aggregate_handover::take_over_early(&self, &node),

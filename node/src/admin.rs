@@ -33,6 +33,7 @@ use crate::archiver::Archiver;
 use crate::credentials::CredentialMonitor;
 use crate::encryption::EncryptionMonitor;
 use crate::reload::Reloader;
+use crate::usage::UsageRecorder;
 
 /// The state of the admin and status handlers.
 #[derive(Clone)]
@@ -44,6 +45,7 @@ pub(crate) struct AdminState {
     pub(crate) credentials: Arc<CredentialMonitor>,
     pub(crate) audit: AuditLog,
     pub(crate) limiter: Arc<Limiter>,
+    pub(crate) usage: Arc<UsageRecorder>,
     /// Held from the check of a change's conditions until it is in effect.
     pub(crate) conditional_changes: Arc<tokio::sync::Mutex<()>>,
     pub(crate) frontend: Arc<QueryFrontend>,

@@ -265,6 +265,12 @@ impl Archiver {
         self.view.retain(&held);
     }
 
+    /// Stops reading the objects that were replaced, and removes their cached blocks.
+    pub(crate) async fn forget_objects(&self, serving: &Serving) {
+        self.refresh(serving);
+        self.view.clear_cache().await;
+    }
+
     fn refresh_shard(&self, serving: &Serving, shard: ShardId) {
         let cluster = &serving.cluster;
         let refresh = || {

@@ -14,6 +14,7 @@ mod credentials;
 mod dashboards;
 mod demo;
 mod encryption;
+mod erasure;
 mod fleet;
 mod process;
 mod recommendations;

@@ -6,7 +6,7 @@ pub(crate) mod reference;
 use saturn_api::{ApiDescription, Filtering, Permission, RouteGroup};
 
 use crate::services::NodeServices;
-use crate::{admin, dashboards, fleet, recommendations, ui, usage};
+use crate::{admin, dashboards, erasure, fleet, recommendations, ui, usage};
 
 const STATUS: &str = "Status";
 
@@ -24,7 +24,9 @@ pub(crate) fn groups(services: &NodeServices) -> Vec<RouteGroup> {
         ("Usage and cost", recommendations::api::routes(&services.recommender().into())),
         (STATUS, admin::routes::status_routes(&services.admin)),
         ("Administration", admin::routes::change_routes(&services.admin)),
+        ("Administration", erasure::api::routes(&services.eraser)),
         ("Regions", services.admin.replicator.routes()),
+        ("Regions", erasure::api::region_routes(&services.eraser)),
         ("Sign-in and web UI", services.pipeline.routes()),
         ("Sign-in and web UI", vec![pages]),
     ];

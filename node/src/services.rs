@@ -9,7 +9,8 @@ use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, R
 use saturn_cluster::tasks::TaskGuard;
 use saturn_cluster::{Cluster, DataDir, NodeContext, NodeState, documents, tenant_directory};
 use saturn_ingest::{Ingest, IngestConfig};
-use saturn_query_frontend::{FrontendConfig, QueryApi, RemovalCheck};
+use saturn_model::{Matcher, MetricAliases, TenantId};
+use saturn_query_frontend::{FrontendConfig, IngestRules, QueryApi};
 use saturn_regions::Replicator;
 use saturn_ring::Member;
 use tokio::runtime::Handle;
@@ -23,6 +24,7 @@ use crate::config::Config;
 use crate::credentials::CredentialMonitor;
 use crate::dashboards::Dashboards;
 use crate::encryption::EncryptionMonitor;
+use crate::erasure::{self, Eraser};
 use crate::fleet::Fleet;
 use crate::recommendations::Recommender;
 use crate::reload::Reloader;
@@ -52,6 +54,7 @@ pub(crate) struct NodeServices {
     pub(crate) dashboards: Arc<Dashboards>,
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) usage: Arc<UsageRecorder>,
+    pub(crate) eraser: Arc<Eraser>,
     /// `None` if no archive is configured.
     pub(crate) archiver: Option<Arc<Archiver>>,
     rate_limits: Arc<RateLimitService>,
@@ -75,13 +78,12 @@ impl NodeServices {
         );
         let regions = Arc::new(Regions::new(config.region.clone(), state.clone(), registry));
         let shared = (Arc::clone(&limiter), pool.clone());
-        let removals = removal_check(ingest.clone());
         let queries = QueryApi::new(
             context.clone(),
             frontend_config(config),
             shared,
             Arc::clone(&regions),
-            removals,
+            Arc::new(RulesOfIngest(ingest.clone())),
             registry,
         );
         let (frontend, appender) = (queries.frontend(), ingest.appender());
@@ -104,7 +106,15 @@ impl NodeServices {
             CredentialMonitor::new(state.clone(), Arc::clone(&authenticator), Arc::clone(&regions), registry);
         let replicator =
             Replicator::new(context.clone(), regions, ingest.clone(), Arc::clone(&limiter), registry);
+        let usage = Arc::new(UsageRecorder {
+            node: context.clone(),
+            limiter: Arc::clone(&limiter),
+            queries: queries.clone(),
+            appender,
+            limit_usage: LimitUsage::new(registry),
+        });
         let admin = AdminState {
+            usage: Arc::clone(&usage),
             replicator: Arc::new(replicator),
             alerting: Arc::clone(&alerting),
             state: state.clone(),
@@ -121,12 +131,11 @@ impl NodeServices {
             archiver: archiver.clone(),
             encryption: EncryptionMonitor::new(host.data, config, registry),
         };
-        let usage = Arc::new(UsageRecorder {
+        let eraser = Arc::new(Eraser {
             node: context.clone(),
-            limiter: Arc::clone(&limiter),
-            queries: queries.clone(),
-            appender,
-            limit_usage: LimitUsage::new(registry),
+            replicator: Arc::clone(&admin.replicator),
+            archiver: archiver.clone(),
+            purging: Default::default(),
         });
         Ok(Self {
             fleet: Fleet::new(context.clone(), ingest.clone(), alerting.outages()),
@@ -135,6 +144,7 @@ impl NodeServices {
             dashboards: Dashboards::new(context.clone(), pool.clone()),
             rate_limits: Arc::new(RateLimitService::new(&context, Arc::clone(&limiter))),
             usage,
+            eraser,
             pipeline: Pipeline { authenticator, limiter, pool, admin_api: config.admin },
             ingest,
             queries,
@@ -165,6 +175,7 @@ impl NodeServices {
             inventories::ENTRIES,
             archiver::INDEX,
             tenant_directory::ENTRIES,
+            erasure::ENTRIES,
         ]);
 
         let forwarded = admin::routes::forwarded(&self.admin, self.pipeline.admin_api);
@@ -176,6 +187,7 @@ impl NodeServices {
         services.register(audit::SERVICE, &self.admin.audit, audit::handle);
         services.register(tenant_directory::SERVICE, state, tenant_directory::handle);
         services.register(tenant_deletion::SERVICE, state, tenant_deletion::handle);
+        services.register(erasure::SERVICE, &self.eraser, erasure::handle);
         services.register(archiver::SERVICE, &self.archiver, archiver::handle);
         services.register_query_handler(Arc::new(self.queries.clone()));
     }
@@ -194,6 +206,7 @@ impl NodeServices {
             TaskGuard::spawn("leader state", self.context.clone().evict_leader_state()),
             TaskGuard::spawn("rate limits", Arc::clone(&self.rate_limits).run()),
             TaskGuard::spawn("tenant deletion", tenant_deletion::run(self.context.state.clone())),
+            TaskGuard::spawn("erasures", Arc::clone(&self.eraser).run()),
             TaskGuard::spawn("tenant directory", tenant_directory::run(self.context.state.clone())),
             TaskGuard::spawn("fleet", Arc::clone(&self.fleet).run()),
             TaskGuard::spawn("region checks", Arc::clone(&self.queries.global_view().regions).run()),
@@ -242,8 +255,17 @@ fn node_info(me: &Member, config: &Config) -> NodeInfo {
     }
 }
 
-fn removal_check(ingest: Ingest) -> RemovalCheck {
-    Arc::new(move |tenant, matchers, labels| ingest.removal_warning(tenant, matchers, labels))
+/// Connects the read path to the write path, which it does not depend on.
+struct RulesOfIngest(Ingest);
+
+impl IngestRules for RulesOfIngest {
+    fn removal_warning(&self, tenant: &TenantId, matchers: &[Matcher], labels: &[&str]) -> Option<String> {
+        self.0.removal_warning(tenant, matchers, labels)
+    }
+
+    fn aliases(&self, tenant: &TenantId) -> MetricAliases {
+        self.0.aliases(tenant)
+    }
 }
 
 fn frontend_config(config: &Config) -> FrontendConfig {

@@ -4,26 +4,28 @@
 //! `saturn_usage_samples`, `saturn_usage_queries`, `saturn_usage_read_samples`, and by limit
 //! `saturn_usage_refused_requests` and `saturn_usage_refused_samples`, count the last minute.
 //! `saturn_usage_series` and `saturn_usage_hosts` are gauges. All have the labels `tenant` and `node`; the
-//! active series of a tenant are the sum over all nodes. `usage/reads.rs` records which metrics are read.
+//! active series of a tenant are the sum over all nodes. `usage/groups.rs` records the usage by label, and
+//! `usage/reads.rs` which metrics are read.
 
 pub(crate) mod api;
+mod disk;
+pub(crate) mod groups;
 pub(crate) mod limits;
 pub(crate) mod reads;
 mod report;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use saturn_api::{ApiError, LabelFilters, Limiter};
-use saturn_cluster::{Intervals, NodeContext, Serving, clock};
+use saturn_cluster::{Intervals, NodeContext, Serving, TenantUsage, UsageMeter};
 use saturn_ingest::Appender;
 use saturn_model::{Labels, Limits, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
 use saturn_query_frontend::{
     CacheMode, QueryApi, QueryContext, QueryRequest, QueryResponse, QueryTime, ReadResolution,
 };
-use saturn_ring::{RETENTION, TenantConfigs, TenantSetting};
 
 /// The tenant that holds the usage series.
 pub(crate) const USAGE_TENANT: &str = "saturn-usage";
@@ -35,8 +37,6 @@ const MINUTE_MS: i64 = 60_000;
 const RETRY_MS: i64 = 3_600_000;
 /// How often the disk usage of tenants is estimated, unless their settings change.
 const DISK_USAGE_INTERVAL: Duration = Duration::from_secs(600);
-/// The longest time range over which usage is summed.
-const RANGE_MS_MAX: u64 = 10 * 365 * 24 * 3_600_000;
 
 fn usage_tenant() -> TenantId {
     TenantId::new(USAGE_TENANT).expect("a valid name")
@@ -68,6 +68,7 @@ impl UsageRecorder {
     /// Writes the usage series every minute. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let tenant = usage_tenant();
+        let mut meter = UsageMeter::default();
         let mut unwritten: Vec<VectorSample> = Vec::new();
         let (mut measured, mut stored) = ((Arc::default(), Instant::now()), HashMap::new());
         let interval_ms = i64::try_from(Intervals::get().usage.as_millis()).unwrap_or(MINUTE_MS);
@@ -78,7 +79,10 @@ impl UsageRecorder {
             let Ok(serving) = self.node.state.serving() else { continue };
             // Samples that may be stored already are resent unchanged, so that nothing counts twice.
             unwritten.retain(|sample| sample.timestamp.0 > now_ms - RETRY_MS);
-            unwritten.extend(self.samples(&serving, TimestampMs(now_ms + rest)));
+            let time = TimestampMs(now_ms + rest);
+            let held = tokio::task::block_in_place(|| meter.measure(&serving.cluster)).unwrap_or_default();
+            unwritten.extend(self.samples(&serving, &held, time));
+            unwritten.extend(self.group_samples(&serving, held, time).await);
             match self.appender.append(&tenant, &unwritten).await {
                 Ok(()) => unwritten.clear(),
                 Err(error) => {
@@ -95,48 +99,21 @@ impl UsageRecorder {
         }
     }
 
-    /// Estimates the disk usage of the tenants that have a limit: the samples written within their retention,
-    /// times the mean sample size on this node. Tenants whose query fails are omitted.
-    async fn stored_bytes(&self, serving: &Serving, settings: &TenantConfigs) -> HashMap<TenantId, u64> {
-        let stats = serving.engine.stats();
-        let sample_bytes =
-            if stats.disk_samples == 0 { 1.0 } else { stats.disk_bytes as f64 / stats.disk_samples as f64 };
-        let held = serving.cluster.tenant_usage().unwrap_or_default().into_iter().map(|held| held.tenant);
-        let tenants: BTreeSet<TenantId> = settings.records.keys().cloned().chain(held).collect();
-        let retention = TenantSetting::by_name(RETENTION).expect("it is in the table");
-        let mut found = HashMap::new();
-        for tenant in tenants {
-            if limits::limit_of(settings, &tenant, "stored_bytes_max") == u64::MAX {
-                continue;
-            }
-            let retention_ms = settings.value(Some(&tenant), retention).min(RANGE_MS_MAX);
-            let text =
-                format!("sum(sum_over_time(saturn_usage_samples{{tenant=\"{tenant}\"}}[{retention_ms}ms]))");
-            // The latest usage sample may be slightly ahead of this clock.
-            let time = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
-            match self.query(text, time).await {
-                Ok(Value::Vector(samples)) => {
-                    let count = samples.first().map_or(0.0, |sample| match sample.value {
-                        SampleValue::Float(count) => count,
-                        SampleValue::Histogram(_) => 0.0,
-                    });
-                    found.insert(tenant, (count * sample_bytes) as u64);
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::info!(
-                        %tenant, error = error.into_plain().1,
-                        "cannot determine the stored size of a tenant"
-                    )
-                }
-            }
-        }
-        found
-    }
-
     /// Queries the usage tenant. An incomplete result is an error.
     async fn query(&self, text: String, time: QueryTime) -> Result<Value, ApiError> {
         self.query_as(usage_context(), text, time).await
+    }
+
+    /// The float samples of an instant query in the usage tenant.
+    async fn query_at(&self, text: String, time: TimestampMs) -> Result<Vec<(Labels, f64)>, ApiError> {
+        let Value::Vector(samples) = self.query(text, QueryTime::Instant(time)).await? else {
+            return Ok(Vec::new());
+        };
+        let float = |sample: VectorSample| match sample.value {
+            SampleValue::Float(value) => Some((sample.labels, value)),
+            SampleValue::Histogram(_) => None,
+        };
+        Ok(samples.into_iter().filter_map(float).collect())
     }
 
     /// Runs a query. An incomplete result is an error.
@@ -175,7 +152,12 @@ impl UsageRecorder {
         }
     }
 
-    fn samples(&self, serving: &Serving, time: TimestampMs) -> Vec<VectorSample> {
+    fn samples(
+        &self,
+        serving: &Serving,
+        held: &BTreeMap<TenantId, TenantUsage>,
+        time: TimestampMs,
+    ) -> Vec<VectorSample> {
         let node = serving.cluster.id().as_str();
         let sample_of = |tenant: &TenantId, name: &str, limit: Option<&str>, value: f64| {
             let labels = [(METRIC_NAME, name), ("node", node), ("tenant", tenant.as_str())];
@@ -200,9 +182,9 @@ impl UsageRecorder {
                     .extend(counts.map(|(name, count)| sample_of(&tenant, name, Some(limit), count as f64)));
             }
         }
-        for held in serving.cluster.tenant_usage().unwrap_or_default() {
-            samples.push(sample(&held.tenant, "saturn_usage_series", held.series));
-            samples.push(sample(&held.tenant, "saturn_usage_hosts", held.hosts as f64));
+        for (tenant, held) in held {
+            samples.push(sample(tenant, "saturn_usage_series", held.series));
+            samples.push(sample(tenant, "saturn_usage_hosts", held.hosts as f64));
         }
         samples
     }

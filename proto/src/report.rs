@@ -4,7 +4,9 @@
 mod activity;
 mod archive;
 mod credentials;
+mod erasure;
 mod missing;
+mod usage;
 
 use std::collections::BTreeMap;
 
@@ -19,7 +21,9 @@ pub use archive::{
     ArchiveNodeReport, ArchiveReport, DeletionReport, PendingObjectReport, RestorePlanReport, RestoreReport,
 };
 pub use credentials::{CredentialKind, CredentialReport, LoginReport, RevocationReport};
+pub use erasure::{ErasedCopyReport, ErasureReport, SeriesDeletionReport};
 pub use missing::{MissingRangeReport, MissingState};
+pub use usage::{ProjectedDiskReport, UsageGroupReport, UsageReport};
 
 /// The ring as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -256,6 +260,9 @@ pub struct TenantReport {
     /// In a dry run, the retention periods that would delete stored samples.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expiring: Vec<String>,
+    /// After a change of retention, its effect on the disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub projected_disk: Option<ProjectedDiskReport>,
 }
 
 /// A rule that rejects queries.
@@ -592,35 +599,6 @@ pub struct RejectedCount {
     pub requests: u64,
     /// Samples of new series, in requests whose other samples were stored.
     pub samples: u64,
-}
-
-/// A tenant's usage in a time range.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct UsageReport {
-    /// The tenant.
-    pub tenant: String,
-    /// Start of the time range, in RFC 3339.
-    pub from: String,
-    /// End of the time range, in RFC 3339.
-    pub until: String,
-    /// Ingested samples.
-    pub samples: u64,
-    /// Read requests.
-    pub queries: u64,
-    /// Samples that queries have read.
-    pub read_samples: u64,
-    /// Samples of new series that a limit rejected.
-    pub refused_samples: u64,
-    /// Rejections, by the limit that the tenant or its key exceeded.
-    pub refused: BTreeMap<String, RejectedCount>,
-    /// Peak number of active series.
-    pub series: u64,
-    /// The sum over all series of the hours for which each was active.
-    #[serde(default)]
-    pub series_hours: u64,
-    /// Peak number of hosts.
-    pub hosts: u64,
 }
 
 /// A query that is running on a node, or has recently finished there.

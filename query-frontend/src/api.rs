@@ -30,7 +30,7 @@ use crate::frontend::{Frontend, FrontendConfig};
 use crate::global::GlobalView;
 use crate::label_usage::MetricUsage;
 use crate::metrics::ScanMetrics;
-use crate::needs::RemovalCheck;
+use crate::needs::IngestRules;
 use crate::queried_metrics::ReadTarget;
 use crate::scans::comparison_cache::ComparisonCache;
 use crate::scans::part::ScanResources;
@@ -57,7 +57,7 @@ impl QueryApi {
         config: FrontendConfig,
         (limiter, pool): (Arc<Limiter>, WorkPool),
         regions: Arc<Regions>,
-        removals: RemovalCheck,
+        ingest_rules: Arc<dyn IngestRules>,
         registry: &mut Registry,
     ) -> Self {
         let NodeContext { state, clock, memory, .. } = node;
@@ -72,7 +72,7 @@ impl QueryApi {
             comparisons: ComparisonCache::default(),
             metrics,
         });
-        let source = Arc::new(QuorumSource { state: state.clone(), resources, removals });
+        let source = Arc::new(QuorumSource { state: state.clone(), resources, ingest_rules });
         let frontend = Arc::new(Frontend::new(source, config, &memory, registry));
         let view = Arc::new(GlobalView { state: state.clone(), frontend: Arc::clone(&frontend), regions });
         Self { state, clock, pool, limiter, frontend, view }

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use saturn_cluster::{NodeState, Serving};
 use saturn_model::{
-    METRIC_NAME, Matcher, SampleBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId,
-    TimestampMs, UnreadRange,
+    METRIC_NAME, Matcher, MetricAliases, SampleBudget, Selection, SelectionEstimate, SeriesColumns, ShardId,
+    TenantId, TimestampMs, UnreadRange,
 };
 use saturn_promql::ScanResult;
 use saturn_replication::{Completeness, ListBounds, ReadPosition, ShardAssignment, Tenant};
@@ -24,7 +24,7 @@ use tracing::{Instrument as _, info_span};
 use crate::error::QueryError;
 use crate::evaluation::merge;
 use crate::frontend::{Gap, SeriesSource};
-use crate::needs::RemovalCheck;
+use crate::needs::IngestRules;
 use crate::scans::job::{ScanError, ScanJob, ScanOutcome};
 use crate::scans::owners::Owners;
 use crate::scans::part::{Gaps, Part, ScanContext, ScanResources};
@@ -40,7 +40,7 @@ const STALL_TIME: Duration = Duration::from_secs(1);
 pub struct QuorumSource {
     pub(crate) state: NodeState,
     pub(crate) resources: Arc<ScanResources>,
-    pub(crate) removals: RemovalCheck,
+    pub(crate) ingest_rules: Arc<dyn IngestRules>,
 }
 
 impl SeriesSource for QuorumSource {
@@ -69,6 +69,13 @@ impl SeriesSource for QuorumSource {
     }
 
     async fn scan(&self, job: ScanJob, position: Option<&ReadPosition>) -> Result<ScanOutcome, QueryError> {
+        let tenant = &job.selection.tenant;
+        if self.aliases(tenant).selected_by(&job.selection.matchers).is_some()
+            && let Some(merged) = Box::pin(self.scan_overlapping(job.clone(), &[tenant], position)).await?
+        {
+            return Ok(merged);
+        }
+
         let serving = self.state.serving()?;
         let mut locates = false;
         loop {
@@ -97,7 +104,8 @@ impl SeriesSource for QuorumSource {
         let owners = owners_of(&job, &serving.coordinator.assign_shards(&job.selection));
         let context = Arc::new(ScanContext { job, owners, serving, resources: Arc::clone(&self.resources) });
         let part = Part::new(&context, &[], None);
-        if !Box::pin(overlaps::scan(&part, tenants, position)).await.map_err(ScanError::into_final)? {
+        let sources = Vec::from_iter(tenants.iter().map(|tenant| (*tenant, self.aliases(tenant))));
+        if !Box::pin(overlaps::scan(&part, &sources, position)).await.map_err(ScanError::into_final)? {
             return Ok(None);
         }
 
@@ -107,7 +115,11 @@ impl SeriesSource for QuorumSource {
     }
 
     fn removal_warning(&self, tenant: &TenantId, matchers: &[Matcher], labels: &[&str]) -> Option<String> {
-        (self.removals)(tenant, matchers, labels)
+        self.ingest_rules.removal_warning(tenant, matchers, labels)
+    }
+
+    fn aliases(&self, tenant: &TenantId) -> MetricAliases {
+        self.ingest_rules.aliases(tenant)
     }
 
     async fn estimate(&self, selection: Selection) -> Option<SelectionEstimate> {

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use prometheus_client::registry::Registry;
 use saturn_api::QueueLimits;
 use saturn_model::{
-    Limits, Matcher, MemoryPool, SampleBudget, Selection, SelectionEstimate, TenantId, TimestampMs,
-    format_duration,
+    Limits, Matcher, MemoryPool, MetricAliases, SampleBudget, Selection, SelectionEstimate, TenantId,
+    TimestampMs, format_duration,
 };
 use saturn_promql::ast::Expr;
 use saturn_promql::{EvalParams, QueryResult, RenderedAnnotations, SampleStats, Value};
@@ -79,8 +79,8 @@ pub trait SeriesSource: Send + Sync + 'static {
         position: Option<&Self::Position>,
     ) -> impl Future<Output = Result<ScanOutcome, QueryError>> + Send;
 
-    /// Runs a scan over several tenants, in which series with equal labels count as one. Returns `None` if there are no
-    /// such series.
+    /// Runs a scan over some tenants and the aliases of its metrics, in which series with equal labels count as one. Returns
+    /// `None` if a scan of each tenant gives the same.
     fn scan_overlapping(
         &self,
         _job: ScanJob,
@@ -95,7 +95,12 @@ pub trait SeriesSource: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// See [`RemovalCheck`](crate::RemovalCheck).
+    /// See [`IngestRules`](crate::IngestRules).
+    fn aliases(&self, _tenant: &TenantId) -> MetricAliases {
+        MetricAliases::default()
+    }
+
+    /// See [`IngestRules`](crate::IngestRules).
     fn removal_warning(&self, _tenant: &TenantId, _matchers: &[Matcher], _labels: &[&str]) -> Option<String> {
         None
     }
@@ -259,6 +264,14 @@ impl<S: SeriesSource> Frontend<S> {
         self.query_log.kill(number)
     }
 
+    /// The aliases of those tenants of a request that have any.
+    fn aliases(&self, request: &QueryRequest) -> Vec<(TenantId, MetricAliases)> {
+        let all = request.context.tenants.iter().map(|tenant| (tenant, self.source.aliases(tenant)));
+        all.filter(|(_, aliases)| !aliases.is_empty())
+            .map(|(tenant, aliases)| (tenant.clone(), aliases))
+            .collect()
+    }
+
     async fn admit_and_run(&self, request: QueryRequest) -> Result<QueryResponse, QueryError> {
         let params = params(&request)?;
         let expr = self.parser.parse(&request)?;
@@ -269,7 +282,8 @@ impl<S: SeriesSource> Frontend<S> {
         let timeout = request.timeout.map_or(longest, |timeout| timeout.min(longest));
         let begin = tokio::time::Instant::now();
         let key = match request.cache {
-            CacheMode::Use => cache_key(&request, &expr, &params),
+            CacheMode::Use => cache_key(&request, &expr, &params)
+                .map(|key| CacheKey { aliases: self.aliases(&request), ..key }),
             CacheMode::Bypass => None,
         };
         let query = ParsedQuery {

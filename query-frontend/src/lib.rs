@@ -41,7 +41,7 @@ pub use error::QueryError;
 pub use frontend::{CacheMode, FrontendConfig, Gap, QueryRequest, QueryResponse, QueryTime, ReadResolution};
 pub use global::GlobalView;
 pub use label_usage::{LabelUsage, MetricUsage, SelectorUsage, selector_usages};
-pub use needs::RemovalCheck;
+pub use needs::IngestRules;
 pub use queried_metrics::{ReadTarget, has_label, selects_names};
 pub use query_log::QueryLogEntry;
 pub use restriction::restrict;

@@ -1,11 +1,11 @@
 //! Records what a query needs, and warns if ingest rules remove it.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use saturn_model::{Matcher, TenantId};
+use saturn_model::{Matcher, MetricAliases, Selection, TenantId};
 use saturn_promql::ast::Expr;
 
+use crate::error::QueryError;
 use crate::frontend::{Frontend, QueryRequest, QueryTime, SeriesSource};
 use crate::label_usage::{LabelUsage, SelectorUsage, selector_usages};
 use crate::tenants::select_tenants;
@@ -13,8 +13,14 @@ use crate::tenants::select_tenants;
 /// Maximum number of warnings about one query.
 const WARNINGS_MAX: usize = 10;
 
-/// Returns a warning if an ingest rule of a tenant removes the metric of a selector, or one of the given labels.
-pub type RemovalCheck = Arc<dyn Fn(&TenantId, &[Matcher], &[&str]) -> Option<String> + Send + Sync>;
+/// The ingest settings of tenants, as far as they concern queries.
+pub trait IngestRules: Send + Sync {
+    /// A warning if an ingest rule removes the metric of a selector, or one of the given labels.
+    fn removal_warning(&self, tenant: &TenantId, matchers: &[Matcher], labels: &[&str]) -> Option<String>;
+
+    /// The renamed metrics of a tenant.
+    fn aliases(&self, tenant: &TenantId) -> MetricAliases;
+}
 
 impl<S: SeriesSource> Frontend<S> {
     /// Records the selectors of a query as read. Returns the warnings about those that ingest rules affect.
@@ -34,6 +40,9 @@ impl<S: SeriesSource> Frontend<S> {
                 let (tenants, matchers) = select_tenants(&context.tenants, context.is_federated(), &matchers);
                 for tenant in tenants {
                     self.queried_metrics.observe(tenant, &matchers, &usage);
+                    if let Ok(Some(of_aliases)) = self.source.aliases(tenant).selector_of_aliases(&matchers) {
+                        self.queried_metrics.observe(tenant, &of_aliases, &usage);
+                    }
                     if warnings.len() < WARNINGS_MAX {
                         warnings.extend(self.removal_warning(tenant, &matchers, &selector));
                     }
@@ -41,6 +50,16 @@ impl<S: SeriesSource> Frontend<S> {
             }
         }
         Vec::from_iter(warnings)
+    }
+
+    /// Adds to the selections of a listing those for the aliases of their metrics.
+    pub(crate) fn with_aliases(&self, mut selections: Vec<Selection>) -> Result<Vec<Selection>, QueryError> {
+        for selection in selections.clone() {
+            let matchers = self.source.aliases(&selection.tenant).selector_of_aliases(&selection.matchers);
+            let matchers = matchers.map_err(|error| QueryError::Execution(error.to_string()))?;
+            selections.extend(matchers.map(|matchers| Selection { matchers, ..selection }));
+        }
+        Ok(selections)
     }
 
     /// The warnings that a query would get about the ingest rules of a tenant.

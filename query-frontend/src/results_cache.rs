@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_api::LabelFilters;
-use saturn_model::{BoundedCache, SeriesColumns, TenantId, TimestampMs};
+use saturn_model::{BoundedCache, MetricAliases, SeriesColumns, TenantId, TimestampMs};
 use saturn_promql::Annotations;
 use tokio::sync::Semaphore;
 
@@ -46,6 +46,7 @@ pub(crate) struct CacheKey {
     pub(crate) tenants: Vec<TenantId>,
     pub(crate) is_federated: bool,
     pub(crate) merged_into: Option<TenantId>,
+    pub(crate) aliases: Vec<(TenantId, MetricAliases)>,
     pub(crate) text: String,
     pub(crate) filters: LabelFilters,
     /// Whether downsampled data is bypassed.

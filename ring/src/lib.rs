@@ -83,12 +83,13 @@ pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMet
 pub use records::tenant_controls::TenantControl;
 pub use records::tenant_retention::{Retentions, is_retention};
 pub use records::tenants::{
-    BlockedQuery, EarlierShardSize, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize,
-    WidenedDeletion,
+    BlockedQuery, DELETION_MARGIN_MS, EarlierShardSize, TenantChanges, TenantConfigs, TenantRecord,
+    TenantShardSize, WidenedDeletion,
 };
 pub use saturn_model::settings::{
-    CRITICAL, DELAY_WRITES, DURABILITY, FOREVER, KEY_SETTINGS, NAMING, PARQUET_EXPORT, QUANTILE_SKETCHES,
-    RETENTION, RETENTION_6H, RETENTION_30M, SHARDS, STANDBY_VERIFY_INTERVAL, SUSPENDED, SettingUnit,
-    TENANT_SETTINGS, TENANTS_MAX, TenantSetting, UNLIMITED, split_selector,
+    ARCHIVE_RETENTION, CRITICAL, DELAY_WRITES, DURABILITY, FOREVER, KEY_SETTINGS, NAMING, PARQUET_EXPORT,
+    QUANTILE_SKETCHES, RETENTION, RETENTION_6H, RETENTION_30M, SERIES_PER_GROUP_MAX, SHARDS,
+    STANDBY_VERIFY_INTERVAL, SUSPENDED, SettingUnit, TENANT_SETTINGS, TENANTS_MAX, TenantSetting, UNLIMITED,
+    USAGE_LABEL, split_selector,
 };
 pub use voters::{GroupMembers, VoterChoice, has_majority, is_needed_for_majority};

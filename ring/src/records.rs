@@ -23,3 +23,4 @@ mod shard_size_history;
 pub(crate) mod tenant_controls;
 pub(crate) mod tenant_retention;
 pub(crate) mod tenants;
+mod usage_label;

@@ -28,6 +28,7 @@ pub(crate) mod signals;
 pub(crate) mod start;
 pub(crate) mod store;
 mod tenant_copy;
+pub(crate) mod usage;
 pub(crate) mod watches;
 
 use std::collections::{BTreeSet, HashSet};
@@ -373,13 +374,18 @@ impl Engine {
         self.inner.store.existing_shard(shard).map_or(0, |shard| shard.deleted_through())
     }
 
-    /// Rewrites the windows with tombstones, which frees the space of deleted samples now instead of in a
-    /// later compaction. Blocks until that is done.
+    /// Rewrites the windows with tombstones and the index, so that no file keeps deleted samples or the labels of deleted
+    /// series. Blocks until that is done.
     ///
     /// # Errors
-    /// `Unavailable` on IO errors; a retry may succeed. Corrupt windows are reported and skipped.
+    /// `Unavailable` on IO errors, or if a read keeps old files; a retry may succeed. Corrupt windows are reported and skipped.
     pub fn clean_tombstones(&self) -> Result<(), StorageError> {
         maintenance::clean(&self.inner.store)
+    }
+
+    /// Whether a tombstone still hides samples.
+    pub fn has_tombstones(&self) -> bool {
+        self.inner.store.all_shards().iter().any(|shard| !shard.segments_and_tombstones().1.is_empty())
     }
 
     /// Whether [`Engine::use_latest_format`] was ever called for this directory.

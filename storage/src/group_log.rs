@@ -28,7 +28,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StorageError;
-use crate::rocks::{WriteCounter, encrypted, is_damage, record_types};
+use crate::rocks::{WriteCounter, encrypted, is_damage, purge, record_types};
 
 /// Maximum number of writes queued for the writer thread.
 const WAITING_MAX: usize = 4096;
@@ -127,6 +127,7 @@ impl GroupLog {
         options.set_paranoid_checks(true);
         options.set_write_buffer_size(MEMTABLE_BYTES);
         options.set_max_total_wal_size(4 * MEMTABLE_BYTES as u64);
+        options.set_max_manifest_file_size(purge::MANIFEST_BYTES_MAX);
         options.set_info_logger(crate::rocks::info_log::logger());
         options.set_keep_log_file_num(1);
         options.set_stats_dump_period_sec(0);
@@ -188,6 +189,14 @@ impl GroupLog {
         let ended = || error_at(&self.path, "write to", "the log writer thread has stopped");
         writes.send(Write { group, changes, sync_mode, done }).await.map_err(|_| ended())?;
         written.await.map_err(|_| ended())?.map_err(|e| error_at(&self.path, "write to", e))
+    }
+
+    /// Removes all that was deleted or replaced from the files. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` on IO errors.
+    pub fn purge(&self) -> Result<(), StorageError> {
+        purge::purge(&self.db, &[])
     }
 
     /// A value of the group.

@@ -22,3 +22,4 @@ pub(crate) mod series_buffer;
 pub(crate) mod series_quota;
 pub(crate) mod shard;
 pub(crate) mod table;
+pub(crate) mod usage_groups;

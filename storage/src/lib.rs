@@ -83,6 +83,7 @@ pub use engine::options::{EngineOptions, EngineStats, PerTenant, ReadLimits};
 pub use engine::plain_files::PlainFile;
 pub use engine::start::EngineOpener;
 pub use engine::start::progress::OpenProgress;
+pub use engine::usage::ShardUsage;
 pub use engine::{AppendOutcome, Engine};
 pub use error::{Cause, StorageError};
 pub use exchange::archived::late::FetchPages;
@@ -101,6 +102,7 @@ pub use exchange::tenant_copy::{CopyScope, RetentionHorizon, SeriesDigest, Store
 pub use group_log::{GroupLog, GroupLogChange, KeyValue, SyncMode};
 pub use head::series_quota::{SeriesLimit, SeriesLimits};
 pub use head::table::SeriesLoad;
+pub use head::usage_groups::{GroupUsage, UsageLabel};
 pub use history::batch::{HISTORY_SERIES_WEIGHT_MAX, HistoryRecord, SourceResolution};
 pub use history::columns::ColumnCodec;
 pub use history::downsampled::DownsampledRecord;

@@ -34,6 +34,7 @@ mod meta;
 mod meta_copy;
 mod migrations;
 mod options;
+pub(crate) mod purge;
 mod read_only;
 pub(crate) mod rebuild;
 pub(crate) mod record_types;
@@ -422,6 +423,11 @@ impl Rocks {
             .map_err(|e| self.write_error("flush", e))?;
         self.db.compact_range_cf(self.family(CHECKSUMS), None::<&[u8]>, None::<&[u8]>);
         Ok(())
+    }
+
+    /// Removes deleted rows from all files.
+    pub(crate) fn purge_rows(&self) -> Result<(), StorageError> {
+        purge::purge(&self.db, &[INDEX, META, AUXILIARY])
     }
 
     /// Syncs the file that counts the synced writes.

@@ -24,6 +24,8 @@ pub(super) struct Description {
     pub(super) object: String,
     /// Separated by `|`.
     pub(super) tenants: String,
+    /// Replaces the values of `match[]`.
+    pub(super) selectors: Option<String>,
 }
 
 impl AuditNote {
@@ -52,6 +54,11 @@ impl AuditNote {
     /// Names the tenants that the request concerns.
     pub fn set_tenants<'a>(&self, tenants: impl IntoIterator<Item = &'a TenantId>) {
         self.0.lock().tenants = Vec::from_iter(tenants.into_iter().map(TenantId::as_str)).join("|");
+    }
+
+    /// Records this text instead of the request's selectors, which name something that must not be kept.
+    pub fn conceal_selectors(&self, text: String) {
+        self.0.lock().selectors = Some(text);
     }
 
     pub(super) fn description(&self) -> Description {

@@ -45,6 +45,11 @@ const SERIES_PER_METRIC: RejectionReason = reason(
     "series_per_metric_max",
     "Aggregate or drop the metric in the example, or raise series_per_metric_max.",
 );
+const SERIES_PER_GROUP: RejectionReason = reason(
+    "series_per_group_max",
+    "Find the label with the most values in the group of the example and aggregate it away, or raise \
+     series_per_group_max for that group.",
+);
 const HOSTS: RejectionReason = reason(
     "hosts_max",
     "Check that the label instance names hosts and not pods or requests, or raise hosts_max.",
@@ -111,6 +116,7 @@ const BY_MESSAGE: &[(&str, &str, RejectionReason)] = &[
     ("write-too-large", "write_body_bytes_max", BODY_BYTES),
     ("write-too-large", "", DECODED_BYTES),
     ("series-limit", "setting series_per_metric_max", SERIES_PER_METRIC),
+    ("series-limit", "setting series_per_group_max", SERIES_PER_GROUP),
     ("series-limit", "setting hosts_max", HOSTS),
     ("series-limit", "", SERIES),
     ("node-series-limit", "", NODE_SERIES),

@@ -221,6 +221,17 @@ impl DataDir {
         self.path.join("damaged")
     }
 
+    /// The folders with damaged files that the node or a salvage has set aside.
+    pub(crate) fn set_aside_paths(&self) -> std::io::Result<Vec<PathBuf>> {
+        let paths = std::fs::read_dir(&self.path)?.map(|entry| Ok(entry?.path()));
+        let mut paths = paths.collect::<std::io::Result<Vec<_>>>()?;
+        let is_salvaged = |path: &Path| {
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("salvaged-"))
+        };
+        paths.retain(|path| *path == self.damaged_path() || is_salvaged(path));
+        Ok(paths)
+    }
+
     /// Where the node keeps the WAL position that it started with, until its peers have verified it.
     pub(crate) fn unverified_path(&self) -> PathBuf {
         self.path.join("unverified.json")

@@ -22,6 +22,7 @@ mod log;
 mod meta_codec;
 mod network;
 mod pre_vote;
+mod purge;
 pub(crate) mod region_codec;
 pub(crate) mod reseed;
 mod settings_rows;

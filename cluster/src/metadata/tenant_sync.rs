@@ -10,14 +10,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use saturn_model::{Limits, Matcher, TenantId};
+use saturn_model::{Matcher, TenantId};
 use saturn_replication::PlacementHandle;
 use saturn_ring::{
-    ApiKeys, DURABILITY, FOREVER, MemberChange, NodeId, Placement, Retentions, TenantChanges, TenantConfigs,
-    TenantSetting, UNLIMITED,
+    ApiKeys, DURABILITY, FOREVER, MemberChange, NodeId, Placement, Retentions, SERIES_PER_GROUP_MAX,
+    TenantChanges, TenantConfigs, TenantSetting, UNLIMITED,
 };
 use saturn_storage::{
     Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention, SeriesSketches,
+    UsageLabel,
 };
 
 use crate::membership::metadata_version::{OLDEST_VERSION, SUPPORTED_VERSION};
@@ -101,29 +102,55 @@ fn apply_to_storage(engine: &Engine, tenants: &TenantConfigs, shards: u16, parse
     };
     let durability: BTreeMap<TenantId, Durability> =
         with_own(DURABILITY).map(|tenant| (tenant.clone(), synced(Some(tenant)))).collect();
-    let limits = |limits: Limits, written: u16| {
-        let shards = if written == 0 { shards } else { written.min(shards) };
-        SeriesLimits {
-            series: per_shard_limit(limits.series_max, shards.into()),
-            per_metric: per_shard_limit(limits.series_per_metric_max, shards.into()),
-            hosts: limits.hosts_max,
-        }
+    let share = |tenant: Option<&TenantId>, limit: u64| {
+        let default = || tenants.default.shard_size.unwrap_or_default().current;
+        let written = tenant.map_or_else(default, |tenant| tenants.shard_size(tenant)).written;
+        per_shard_limit(limit, if written == 0 { shards } else { written.min(shards) }.into())
     };
-    let of = |tenant: &TenantId| limits(tenants.limits(tenant), tenants.shard_size(tenant).written);
-    let default =
-        limits(tenants.default_limits(), tenants.default.shard_size.unwrap_or_default().current.written);
+    let limits = |tenant| SeriesLimits {
+        series: share(tenant, value(tenant, "series_max")),
+        per_metric: share(tenant, value(tenant, "series_per_metric_max")),
+        hosts: value(tenant, "hosts_max"),
+    };
     engine.set_tenants(
         retention_of(tenants, parsers),
         PerTenant { default: synced(None), tenants: durability },
-        PerTenant {
-            default,
-            tenants: tenants.records.keys().map(|tenant| (tenant.clone(), of(tenant))).collect(),
-        },
+        per_tenant(tenants, limits),
     );
+    engine.set_usage_labels(per_tenant(tenants, |tenant| {
+        let mut label = usage_label_of(tenants, tenant, parsers)?;
+        let limits = label.overrides.iter_mut().map(|(_, limit)| limit).chain([&mut label.series_max]);
+        limits.for_each(|limit| *limit = share(tenant, *limit));
+        Some(label)
+    }));
 
     let deduplicates = |tenant| value(tenant, "dedup_interval") > 0;
     let own = with_own("dedup_interval").map(|tenant| (tenant.clone(), deduplicates(Some(tenant))));
     engine.set_expected_conflicts(PerTenant { default: deduplicates(None), tenants: own.collect() });
+}
+
+fn per_tenant<'a, T>(configs: &'a TenantConfigs, of: impl Fn(Option<&'a TenantId>) -> T) -> PerTenant<T> {
+    let own = configs.records.keys().map(|tenant| (tenant.clone(), of(Some(tenant))));
+    PerTenant { tenants: own.collect(), default: of(None) }
+}
+
+/// The usage label of a tenant, with the limits of its groups in the whole cluster.
+pub(crate) fn usage_label_of(
+    configs: &TenantConfigs,
+    tenant: Option<&TenantId>,
+    parsers: SettingParsers,
+) -> Option<UsageLabel> {
+    let setting = TenantSetting::by_name(SERIES_PER_GROUP_MAX).expect("it is in the table");
+    let parsed = |(selector, limit)| Some(((parsers.selector)(selector).ok()?, limit));
+    let name = configs.usage_label(tenant)?;
+    // An override is for another label if the default one has changed since.
+    let is_for_label =
+        |(matchers, _): &(Vec<Matcher>, u64)| matchers.iter().all(|matcher| matcher.name() == name);
+    Some(UsageLabel {
+        name: name.into(),
+        series_max: configs.value(tenant, setting),
+        overrides: configs.group_limits(tenant).filter_map(parsed).filter(is_for_label).collect(),
+    })
 }
 
 /// Builds the retention of all tenants and of their per-series overrides.

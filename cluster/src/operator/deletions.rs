@@ -11,6 +11,20 @@ use crate::handle::{Cluster, ClusterError};
 use crate::joining::stage::ServingState;
 use crate::shards::deletions::{COMMIT_TIMEOUT, commit, commit_in_shard, late_shards, selectors_bytes_max};
 
+/// Fails if selections are too large for one deletion.
+pub(super) fn check_size(selections: &[Selection], shards: u16) -> Result<(), ClusterError> {
+    let length: usize = selections.iter().map(|s| convert::selection_to_message(s).encoded_len()).sum();
+    let length_max = selectors_bytes_max(shards);
+    if length <= length_max {
+        return Ok(());
+    }
+    Err(ClusterError::Invalid(format!(
+        "the selectors total {}, over the limit of {}: split them into several requests",
+        format_bytes(length as u64),
+        format_bytes(length_max as u64)
+    )))
+}
+
 impl Cluster {
     /// A number that grows whenever this node learns of a deletion in any shard.
     pub fn deletion_stamp(&self) -> u64 {
@@ -29,17 +43,8 @@ impl Cluster {
     ) -> BoxFuture<'a, Result<(), ClusterError>> {
         Box::pin(async move {
             let ServingState { leader_client, handles, .. } = &*self.serving()?;
-            let length: usize =
-                selections.iter().map(|s| convert::selection_to_message(s).encoded_len()).sum();
             let placement = leader_client.placement.load();
-            let length_max = selectors_bytes_max(placement.shard_count());
-            if length > length_max {
-                return Err(ClusterError::Invalid(format!(
-                    "the selectors total {}, over the limit of {}: split them into several requests",
-                    format_bytes(length as u64),
-                    format_bytes(length_max as u64)
-                )));
-            }
+            check_size(selections, placement.shard_count())?;
 
             for selection in selections {
                 self.record_cut_periods(selection).await?;

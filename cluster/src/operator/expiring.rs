@@ -9,12 +9,13 @@ use saturn_model::{
     Matcher, MemoryPool, SampleBudget, Selection, TenantId, Tier, TimestampMs, format_duration,
 };
 use saturn_replication::{Completeness, ListBounds};
-use saturn_ring::{RETENTION, TenantConfigs, TenantSetting};
+use saturn_ring::{ARCHIVE_RETENTION, RETENTION, TenantConfigs, TenantSetting};
 use saturn_storage::{Retention, RetentionPolicy};
 
 use crate::handle::{Cluster, ClusterError};
 use crate::metadata::tenant_sync::retention_of;
 use crate::peers::coordinator::Coordinator;
+use crate::runtime::clock::rfc3339;
 
 /// Maximum number of series that one check lists. If there are more, some of them are taken to expire.
 const SERIES_MAX: usize = 1000;
@@ -22,6 +23,8 @@ const SERIES_MAX: usize = 1000;
 const FINDINGS_MAX: usize = 20;
 /// The number of tenants that are checked at once.
 const CONCURRENCY: usize = 8;
+/// With a date, the key of an archived day in a shard store.
+const ARCHIVED_DAYS: &str = "archive/objects/day/";
 
 /// Whether a change of settings may make stored samples expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,7 +200,49 @@ impl Cluster {
             findings.extend(of_tenant);
         }
         findings.dedup();
+        findings.extend(self.expiring_in_archive(before, after, change.now_ms).await?);
         Ok(findings)
+    }
+
+    /// The same for the samples that only the archive has. Its index does not name tenants, so any day counts.
+    async fn expiring_in_archive(
+        &self,
+        before: &TenantConfigs,
+        after: &TenantConfigs,
+        now_ms: i64,
+    ) -> Result<Vec<String>, ClusterError> {
+        let (earlier, mut limits) = (before.archive_retentions(), after.archive_retentions());
+        let is_own = |configs: &TenantConfigs, tenant: &TenantId| {
+            configs.own_value(Some(tenant), ARCHIVE_RETENTION).is_some()
+        };
+        limits.retain(|tenant, ms| {
+            earlier.get(tenant).is_none_or(|earlier_ms| *ms < *earlier_ms)
+                || is_own(after, tenant) && !is_own(before, tenant)
+        });
+        if limits.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut days = BTreeSet::new();
+        for shard in self.held_shards()? {
+            days.extend(self.read_entries(shard, ARCHIVED_DAYS)?.into_iter().next().map(|(key, _)| key));
+        }
+        limits.retain(|tenant, ms| {
+            let on_nodes_ms = before.retentions(Some(tenant)).longest();
+            let oldest = rfc3339(now_ms.saturating_sub_unsigned(on_nodes_ms.max(*ms)).max(0));
+            days.first().is_some_and(|day| day[..] < *format!("{ARCHIVED_DAYS}{oldest}").as_bytes())
+        });
+
+        let known = if limits.is_empty() { Vec::new() } else { self.tenants_with_samples().await? };
+        let describe = |(tenant, ms): (TenantId, u64)| {
+            format!("tenant {tenant}: {ARCHIVE_RETENTION}: {}", format_duration(Duration::from_millis(ms)))
+        };
+        Ok(limits
+            .into_iter()
+            .filter(|(tenant, _)| known.contains(tenant))
+            .map(describe)
+            .take(FINDINGS_MAX)
+            .collect())
     }
 
     /// Fails if stored samples would expire without the operator's consent.

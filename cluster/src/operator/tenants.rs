@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use saturn_model::settings::{RETENTION, tier_of};
-use saturn_model::{ShardId, TenantId, format_duration};
+use saturn_model::settings::{
+    ARCHIVE_RETENTION, FOREVER, NO_LABEL, RETENTION, SERIES_PER_GROUP_MAX, UNLIMITED, USAGE_LABEL, tier_of,
+};
+use saturn_model::{TenantId, format_duration};
 use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport};
 use saturn_ring::{
     BlockedQuery, MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantControl, TenantSetting,
@@ -21,20 +23,11 @@ const APPLIED_WITHIN: Duration = POLL_EVERY.saturating_mul(2);
 /// How long an operator waits for a change to be in force.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(15);
 
+/// The settings that release 0.4.0 would ignore.
+const NEW_SETTINGS: [&str; 5] =
+    ["evaluation_interval", "alert_interval", USAGE_LABEL, SERIES_PER_GROUP_MAX, ARCHIVE_RETENTION];
 /// Maximum number of rules that block the queries of a tenant. Each query is compared with all of them.
 const BLOCKED_QUERIES_MAX: usize = 100;
-
-/// A tenant's active series and hosts on one node.
-#[derive(Clone, Debug, PartialEq)]
-pub struct TenantUsage {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The active series, each divided by its number of replicas. The sum over all nodes is the tenant's
-    /// total.
-    pub series: f64,
-    /// Number of hosts that the series come from.
-    pub hosts: u64,
-}
 
 impl Cluster {
     /// Sets values for a tenant, or the defaults of all tenants. Returns when they are in force.
@@ -44,16 +37,16 @@ impl Cluster {
     pub async fn set_tenant(
         &self,
         tenant: Option<TenantId>,
-        changes: TenantChanges,
+        mut changes: TenantChanges,
         expiry: Expiry,
     ) -> Result<(), ClusterError> {
         let leader_client = self.leader_client()?;
-        self.validate_changes(tenant.as_ref(), &changes)?;
-        self.ensure_not_deleting(tenant.as_ref())?;
+        leader_client.placement.load().tenants.replace_usage_label(tenant.as_ref(), &mut changes);
         // Only a serving node knows that the cluster has stored its first settings.
-        self.serving()?;
+        self.validate_changes(&self.serving()?.handles.coordinator.tenants(), tenant.as_ref(), &changes)?;
+        self.ensure_not_deleting(tenant.as_ref())?;
 
-        if changes.keys().any(|name| is_retention(name)) {
+        if changes.keys().any(|name| is_retention(name) || name == ARCHIVE_RETENTION) {
             // This node may have missed a change that made the retention longer.
             self.fetch_from_majority().await;
             let current = Arc::clone(&leader_client.placement.load().tenants);
@@ -192,27 +185,6 @@ impl Cluster {
         ))
     }
 
-    /// Returns each tenant's active series and hosts on this node.
-    ///
-    /// # Errors
-    ///
-    /// If this node does not serve yet.
-    pub fn tenant_usage(&self) -> Result<Vec<TenantUsage>, ClusterError> {
-        let serving = self.serving()?;
-        let (replica, placement) = (&serving.handles.replica, self.leader_client()?.placement.load());
-        let mut series: BTreeMap<TenantId, f64> = BTreeMap::new();
-        for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
-            if !record.slots.contains(&replica.id) {
-                continue;
-            }
-            for (tenant, count) in replica.engine.series_by_tenant(shard) {
-                *series.entry(tenant).or_default() += count as f64 / record.slots.len() as f64;
-            }
-        }
-        let usage = |(tenant, series)| TenantUsage { hosts: replica.engine.hosts(&tenant), tenant, series };
-        Ok(series.into_iter().map(usage).collect())
-    }
-
     /// The settings of a tenant and their origins; with `None`, the defaults.
     ///
     /// # Errors
@@ -232,13 +204,18 @@ impl Cluster {
         tenant: Option<&TenantId>,
         changes: &TenantChanges,
     ) -> Result<TenantReport, ClusterError> {
-        self.validate_changes(tenant, changes)?;
         let mut before = TenantConfigs::clone(&self.serving()?.handles.coordinator.tenants());
         for (tenant, changes) in assumed {
             validate_settings(changes, &TENANT_SETTINGS)?;
-            before = before.with_changes_keeping_tiers(tenant.as_ref(), changes);
+            let mut changes = changes.clone();
+            before.replace_usage_label(tenant.as_ref(), &mut changes);
+            before = before.with_changes_keeping_tiers(tenant.as_ref(), &changes);
         }
-        let after = before.with_changes_keeping_tiers(tenant, changes);
+
+        let mut changes = changes.clone();
+        before.replace_usage_label(tenant, &mut changes);
+        self.validate_changes(&before, tenant, &changes)?;
+        let after = before.with_changes_keeping_tiers(tenant, &changes);
         Ok(TenantReport {
             expiring: self.expiring(tenant, &before, &after).await?,
             ..report_of(&after, tenant)
@@ -248,21 +225,27 @@ impl Cluster {
     /// Checks changes of a tenant's settings, or of the defaults.
     fn validate_changes(
         &self,
+        current: &TenantConfigs,
         tenant: Option<&TenantId>,
         changes: &TenantChanges,
     ) -> Result<(), ClusterError> {
         validate_settings(changes, &TENANT_SETTINGS)?;
-        for name in ["evaluation_interval", "alert_interval"] {
-            if changes.contains_key(name) {
-                self.require_version(saturn_ring::SAFE_DEFAULTS_VERSION, &format!("cannot set {name}"))?;
-            }
+        let is_changed = |setting: &str| changes.keys().any(|name| name.starts_with(setting));
+        for name in NEW_SETTINGS.into_iter().filter(|name| is_changed(name)) {
+            self.require_version(saturn_ring::SAFE_DEFAULTS_VERSION, &format!("cannot set {name}"))?;
         }
-        if changes.contains_key("dedup_interval") || changes.contains_key("future_max") {
-            let tenants = self.serving()?.handles.coordinator.tenants();
-            check_dedup_intervals(&tenants.with_changes(tenant, changes))?;
+        if is_changed("dedup_interval") || is_changed("future_max") {
+            check_dedup_intervals(&current.with_changes(tenant, changes))?;
+        }
+        if tenant.is_none()
+            && changes.get(ARCHIVE_RETENTION).is_some_and(|ms| ms.is_some_and(|ms| ms != FOREVER))
+        {
+            return Err(ClusterError::Invalid(format!(
+                "{ARCHIVE_RETENTION} can only be forever for all tenants: set it for one tenant, or use --archive.retention"
+            )));
         }
 
-        for name in changes.keys() {
+        for name in changes.keys().filter(|name| !name.starts_with(USAGE_LABEL)) {
             let Some((_, selector)) = split_selector(name) else { continue };
             if tenant.is_none() {
                 let text = format!(
@@ -273,6 +256,37 @@ impl Cluster {
             }
             (self.0.options.parsers.selector)(selector)
                 .map_err(|error| ClusterError::Invalid(format!("invalid selector in {name}: {error}")))?;
+        }
+        if is_changed(USAGE_LABEL) || is_changed(SERIES_PER_GROUP_MAX) {
+            self.check_group_limits(&current.with_changes(tenant, changes), tenant)?;
+        }
+        Ok(())
+    }
+
+    /// Rejects a limit of groups that would have no effect.
+    fn check_group_limits(
+        &self,
+        configs: &TenantConfigs,
+        tenant: Option<&TenantId>,
+    ) -> Result<(), ClusterError> {
+        let label = configs.usage_label(tenant);
+        let has_limit =
+            configs.own_value(tenant, SERIES_PER_GROUP_MAX).is_some_and(|limit| limit != UNLIMITED);
+        if label.is_none() && (has_limit && tenant.is_some() || configs.group_limits(tenant).next().is_some())
+        {
+            return Err(ClusterError::Invalid(format!(
+                "{SERIES_PER_GROUP_MAX} needs a {USAGE_LABEL}: set one, such as {USAGE_LABEL}=team, or unset the limit"
+            )));
+        }
+
+        for (selector, _) in configs.group_limits(tenant) {
+            let matchers = (self.0.options.parsers.selector)(selector).unwrap_or_default();
+            if matchers.iter().any(|matcher| Some(matcher.name()) != label) {
+                return Err(ClusterError::Invalid(format!(
+                    "{SERIES_PER_GROUP_MAX}{selector} can select only by the {USAGE_LABEL}, which is {}",
+                    label.unwrap_or_default()
+                )));
+            }
         }
         Ok(())
     }
@@ -285,8 +299,8 @@ impl Cluster {
         let tenants = self.serving()?.handles.coordinator.tenants();
         let report = |tenant: &TenantId| {
             let own = |setting: &TenantSetting| {
-                let value = tenants.own_value(Some(tenant), setting.name)?;
-                Some(setting_report(setting, value, "tenant"))
+                has_own(&tenants, Some(tenant), setting)
+                    .then(|| effective_report(&tenants, Some(tenant), setting))
             };
             let settings =
                 TENANT_SETTINGS.iter().filter_map(own).chain(series_settings(&tenants, tenant)).collect();
@@ -295,6 +309,7 @@ impl Cluster {
                 settings,
                 blocked_queries: own_rules(&tenants, Some(tenant)).iter().map(rule_report).collect(),
                 expiring: Vec::new(),
+                projected_disk: None,
             }
         };
         Ok(std::iter::once(self.tenant(None)?).chain(tenants.records.keys().map(report)).collect())
@@ -317,16 +332,35 @@ fn check_dedup_intervals(tenants: &TenantConfigs) -> Result<(), ClusterError> {
     Ok(())
 }
 
-fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport {
-    let report = |setting: &TenantSetting| {
-        let value = tenants.value(tenant, setting);
-        let raw = tenants.retentions(tenant).raw;
-        let is_extended = tier_of(setting.name).is_some_and(|tier| !tier.is_optional()) && value < raw;
-        TenantSettingReport {
-            effective: is_extended.then(|| setting.format_value(raw)),
-            ..setting_report(setting, value, origin_of(tenants, tenant, setting))
-        }
+fn has_own(tenants: &TenantConfigs, tenant: Option<&TenantId>, setting: &TenantSetting) -> bool {
+    match setting.name {
+        USAGE_LABEL => tenants.has_own_usage_label(tenant),
+        name => tenants.own_value(tenant, name).is_some(),
+    }
+}
+
+fn effective_report(
+    tenants: &TenantConfigs,
+    tenant: Option<&TenantId>,
+    setting: &TenantSetting,
+) -> TenantSettingReport {
+    let value = tenants.value(tenant, setting);
+    let mut report = setting_report(setting, value, origin_of(tenants, tenant, setting));
+    if setting.name == USAGE_LABEL {
+        tenants.usage_label(tenant).unwrap_or(NO_LABEL).clone_into(&mut report.value);
+    }
+
+    let minimum = match tier_of(setting.name) {
+        Some(tier) if !tier.is_optional() => tenants.retentions(tenant).raw,
+        None if setting.name == ARCHIVE_RETENTION => tenants.retentions(tenant).longest(),
+        _ => 0,
     };
+    report.effective = (value < minimum).then(|| setting.format_value(minimum));
+    report
+}
+
+fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport {
+    let report = |setting| effective_report(tenants, tenant, setting);
     let of_series = tenant.into_iter().flat_map(|tenant| series_settings(tenants, tenant));
     let settings = TENANT_SETTINGS.iter().map(report).chain(of_series).collect();
     TenantReport {
@@ -334,17 +368,18 @@ fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport
         settings,
         blocked_queries: tenants.blocked_queries(tenant).map(rule_report).collect(),
         expiring: Vec::new(),
+        projected_disk: None,
     }
 }
 
 fn origin_of(tenants: &TenantConfigs, tenant: Option<&TenantId>, setting: &TenantSetting) -> &'static str {
     let inherited = if tenant.is_some() { tenants.value(None, setting) } else { setting.built_in_default() };
-    match (tenant, tenants.own_value(tenant, setting.name)) {
-        (Some(_), Some(_)) => "tenant",
-        (None, Some(_)) => "all tenants",
+    match (tenant, has_own(tenants, tenant, setting)) {
+        (Some(_), true) => "tenant",
+        (None, true) => "all tenants",
         _ if tenants.value(tenant, setting) != inherited => RETENTION,
-        (Some(_), None) => origin_of(tenants, None, setting),
-        (None, None) => "built in",
+        (Some(_), false) => origin_of(tenants, None, setting),
+        (None, false) => "built in",
     }
 }
 
@@ -363,7 +398,8 @@ fn rule_report(rule: &BlockedQuery) -> BlockedQueryReport {
 fn series_settings(tenants: &TenantConfigs, tenant: &TenantId) -> Vec<TenantSettingReport> {
     let settings = tenants.records.get(tenant).into_iter().flat_map(|record| &record.settings);
     let report = |(name, value): (&String, &u64)| {
-        let setting = TenantSetting::by_name(name).filter(|setting| setting.name != name)?;
+        let setting =
+            TenantSetting::by_name(name).filter(|setting| ![name, USAGE_LABEL].contains(&setting.name))?;
         Some(TenantSettingReport {
             name: TenantSetting::shown_name(name),
             ..setting_report(setting, *value, "tenant")

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_model::{
-    Cardinality, Fingerprint, Footprint, MetricWatch, Selection, SelectionEstimate, SeriesColumns,
+    Cardinality, Fingerprint, Footprint, Labels, MetricWatch, Selection, SelectionEstimate, SeriesColumns,
     ShardBatch, ShardId, TenantId, TimestampMs, WatchReport,
 };
 use saturn_replication::{
@@ -19,7 +19,9 @@ use saturn_replication::{
     RejectedNewSeries, ReplicaChanges, ReplicaPosition, ReplyBatcher, SelectRequest, SelectSink,
     ShardRejection, ShardReply, Unstored,
 };
-use saturn_ring::{ALL_TIME, AccessKind, Epoch, FenceDecision, NodeId, SHARDS_MAX, TenantSetting};
+use saturn_ring::{
+    ALL_TIME, AccessKind, Epoch, FenceDecision, NodeId, SERIES_PER_GROUP_MAX, SHARDS_MAX, TenantSetting,
+};
 use saturn_storage::{
     AppendOutcome, Engine, FoundSeries, NeededSamples, ReadLimits, SeriesLimit, SeriesReader, SeriesStream,
     StorageError,
@@ -303,7 +305,8 @@ impl Replica {
         for (index, limit) in rejected {
             let tenant = batch.tenant_of(index as usize);
             let over_limit = by_tenant.entry(tenant).or_insert_with(|| {
-                let (limit, reason) = self.describe_limit(tenant, limit);
+                let labels = batch.labels.iter().find(|(at, _)| *at == index).map(|(_, labels)| labels);
+                let (limit, reason) = self.describe_limit(tenant, limit, labels);
                 OverLimit { series: Vec::new(), limit: limit.to_owned(), reason }
             });
             over_limit.series.push(index);
@@ -312,7 +315,12 @@ impl Replica {
     }
 
     /// Returns the name of a limit and its error message.
-    fn describe_limit(&self, tenant: &TenantId, limit: SeriesLimit) -> (&'static str, String) {
+    fn describe_limit(
+        &self,
+        tenant: &TenantId,
+        limit: SeriesLimit,
+        labels: Option<&Labels>,
+    ) -> (&'static str, String) {
         let (name, what) = match limit {
             SeriesLimit::Node => {
                 let text = "has reached its limit of in-memory series (--storage.max-series): add nodes or \
@@ -332,6 +340,18 @@ impl Replica {
                 let text = "the samples fall within a day that is already downsampled, so they may be \
                      duplicates (err-saturn-sample-downsampled)";
                 return (RejectedNewSeries::DOWNSAMPLED, text.to_owned());
+            }
+            SeriesLimit::Group => {
+                let tenants = &self.placement.load().tenants;
+                let label = tenants.usage_label(Some(tenant)).unwrap_or_default();
+                let value = labels.and_then(|labels| labels.get(label)).unwrap_or_default();
+                let text = format!(
+                    "{label}={:?} of tenant {tenant} has reached its limit of active series (tenant setting \
+                     {SERIES_PER_GROUP_MAX}): raise the limit, or find the label responsible with `saturnctl metrics \
+                     cardinality` (err-saturn-series-limit)",
+                    &value[..value.floor_char_boundary(200)]
+                );
+                return (SERIES_PER_GROUP_MAX, text);
             }
             SeriesLimit::Tenant => ("series_max", "active series"),
             SeriesLimit::Metric => ("series_per_metric_max", "active series per metric"),

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span};
 
 use crate::metadata::raft::{Leadership, ProposeError, RaftGroups};
+use crate::services::erasure::ErasableEntries;
 use crate::services::families::{KeyFamilies, KeyFamily};
 use crate::services::leader_map::{LeaderKey, LeaderMap, LeaderState};
 use crate::services::queries::{PeerQueryHandler, PeerResponse};
@@ -86,6 +87,7 @@ struct Registry {
     standby_documents: RwLock<BTreeMap<StandbyService, Arc<dyn StandbyDocuments>>>,
     leader_states: RwLock<Vec<Box<dyn LeaderState>>>,
     deletion_hooks: RwLock<Vec<DeletionHook>>,
+    erasable_entries: RwLock<Vec<Arc<dyn ErasableEntries>>>,
     task_failures: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
@@ -101,6 +103,7 @@ impl Services {
             standby_documents: RwLock::default(),
             leader_states: RwLock::default(),
             deletion_hooks: RwLock::default(),
+            erasable_entries: RwLock::default(),
             task_failures: Family::default(),
         }))
     }
@@ -176,6 +179,15 @@ impl Services {
     /// in a [`LeaderMap`] are dropped without that.
     pub fn on_tenant_deletion(&self, hook: impl Fn(&TenantId) + Send + Sync + 'static) {
         self.0.deletion_hooks.write().push(Box::new(hook));
+    }
+
+    /// Includes a service's entries in erasures.
+    pub fn register_erasable_entries(&self, entries: Arc<dyn ErasableEntries>) {
+        self.0.erasable_entries.write().push(entries);
+    }
+
+    pub(crate) fn erasable_entries(&self) -> Vec<Arc<dyn ErasableEntries>> {
+        self.0.erasable_entries.read().clone()
     }
 
     pub(crate) fn tenant_deleted(&self, tenant: &TenantId) {

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::api::{ApiClient, Envelope, PartialArg, TenantArg};
 use crate::query::{self, show};
+use crate::tenant::deletion::DeletionCommand;
 use crate::terminal::escape;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
@@ -26,7 +27,14 @@ struct ListScope {
 }
 
 #[derive(Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    disable_help_subcommand = true
+)]
 pub(crate) struct SeriesArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<DeletionCommand>,
     /// Series selectors, such as up or 'http_requests_total{job="api"}'; quote them for the shell.
     #[arg(required = true, value_name = "SELECTOR")]
     selectors: Vec<String>,

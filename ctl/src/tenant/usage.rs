@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use jiff::Timestamp;
-use saturn_proto::report::{TenantReport, UsageReport};
+use saturn_model::format_bytes;
+use saturn_proto::report::{ProjectedDiskReport, TenantReport, UsageReport};
 
 use crate::api::ApiClient;
 use crate::month::{MonthArgs, OTHER_PERIOD};
@@ -19,16 +20,44 @@ const USAGE: &str = "/api/v1/status/usage";
 const LAST_DAY: DefaultRange = DefaultRange { length: Duration::from_secs(24 * 3600), age: Duration::ZERO };
 const HOUR: Duration = Duration::from_hours(1);
 const LONGER_THAN_A_MONTH: Duration = Duration::from_hours(32 * 24);
-/// The headings of [`counts`] in a table and in CSV.
-const COUNTS: [(&str, &str); 8] = [
-    ("SAMPLES", "samples"),
-    ("SERIES", "peak_series"),
-    ("SERIES-HOURS", "series_hours"),
-    ("HOSTS", "peak_hosts"),
-    ("QUERIES", "queries"),
-    ("SAMPLES READ", "samples_read"),
-    ("SAMPLES REJECTED", "samples_rejected"),
-    ("REQUESTS REJECTED", "requests_rejected"),
+/// A column of numbers in the report.
+struct Column {
+    title: &'static str,
+    csv_name: &'static str,
+    value: fn(&UsageReport) -> Option<u64>,
+}
+
+const SAMPLES: Column = Column { title: "SAMPLES", csv_name: "samples", value: |row| Some(row.samples) };
+const SERIES: Column = Column { title: "SERIES", csv_name: "peak_series", value: |row| Some(row.series) };
+const SERIES_HOURS: Column =
+    Column { title: "SERIES-HOURS", csv_name: "series_hours", value: |row| Some(row.series_hours) };
+const STORED_BYTES: Column =
+    Column { title: "STORED BYTES", csv_name: "stored_bytes", value: |row| Some(row.stored_bytes) };
+const TENANT_COLUMNS: &[Column] = &[
+    SAMPLES,
+    SERIES,
+    SERIES_HOURS,
+    STORED_BYTES,
+    Column { title: "HOSTS", csv_name: "peak_hosts", value: |row| Some(row.hosts) },
+    Column { title: "QUERIES", csv_name: "queries", value: |row| Some(row.queries) },
+    Column { title: "SAMPLES READ", csv_name: "samples_read", value: |row| Some(row.read_samples) },
+    Column {
+        title: "SAMPLES REJECTED",
+        csv_name: "samples_rejected",
+        value: |row| Some(row.refused_samples),
+    },
+    Column {
+        title: "REQUESTS REJECTED",
+        csv_name: "requests_rejected",
+        value: |row| Some(row.refused.values().map(|refused| refused.requests).sum()),
+    },
+];
+const GROUP_COLUMNS: &[Column] = &[
+    SAMPLES,
+    SERIES,
+    SERIES_HOURS,
+    STORED_BYTES,
+    Column { title: "SERIES LIMIT", csv_name: "series_max", value: |row| row.group.as_ref()?.series_max },
 ];
 
 #[derive(Args)]
@@ -43,6 +72,9 @@ pub(crate) struct UsageArgs {
     /// Period that each row covers. Defaults to 1h, or to all of --month.
     #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     step: Option<Duration>,
+    /// Show a row for each value of this label, which must be the tenant's usage_label.
+    #[arg(long, value_name = "NAME")]
+    by: Option<String>,
 }
 
 impl UsageArgs {
@@ -71,6 +103,7 @@ pub(super) async fn show(api: &ApiClient, args: &UsageArgs, output: Output) -> a
     let month = args.month.bounds_ms(time::now_ms())?;
     let mut parameters = args.periods(month)?;
     parameters.extend(args.name.iter().map(|name| ("tenant", name.clone())));
+    parameters.extend(args.by.iter().map(|label| ("by", label.clone())));
     let response = api.get(USAGE, None, &parameters).await?;
     for warning in &response.warnings {
         print_stderr(&format!("warning: {warning}\n"));
@@ -84,42 +117,58 @@ pub(super) async fn show(api: &ApiClient, args: &UsageArgs, output: Output) -> a
         ensure!(usage.iter().all(|row| is_in_month(&row.from) && is_in_month(&row.until)), OTHER_PERIOD);
     }
 
+    ensure!(
+        args.by.is_none() || usage.iter().all(|row| row.group.is_some()),
+        "the node runs a version that has no usage by label"
+    );
+
+    let by = args.by.as_deref();
     if output == Output::Csv {
-        let header = [&["from", "until", "tenant"][..], &COUNTS.map(|(_, name)| name)].concat();
-        csv::print(&header, usage.iter().map(csv_row))?;
+        let numbers = columns(by).iter().map(|column| column.csv_name);
+        let header = Vec::from_iter(["from", "until", "tenant"].into_iter().chain(by).chain(numbers));
+        csv::print(&header, usage.iter().map(|row| csv_row(row, columns(by))))?;
     } else {
-        output.print(&usage, |usage| describe(usage))?;
+        output.print(&usage, |usage| describe(usage, by))?;
     }
     Ok(Exit::Success)
 }
 
-fn counts(usage: &UsageReport) -> [u64; COUNTS.len()] {
-    [
-        usage.samples,
-        usage.series,
-        usage.series_hours,
-        usage.hosts,
-        usage.queries,
-        usage.read_samples,
-        usage.refused_samples,
-        usage.refused.values().map(|refused| refused.requests).sum(),
-    ]
+fn columns(by: Option<&str>) -> &'static [Column] {
+    if by.is_some() { GROUP_COLUMNS } else { TENANT_COLUMNS }
 }
 
-fn csv_row(usage: &UsageReport) -> CsvRow {
+fn csv_row(row: &UsageReport, columns: &[Column]) -> CsvRow {
+    let group = row.group.iter().map(|group| &group.value);
     CsvRow {
-        texts: vec![usage.from.clone(), usage.until.clone(), usage.tenant.clone()],
-        numbers: counts(usage).map(|count| Some(count as f64)).into(),
+        texts: [&row.from, &row.until, &row.tenant].into_iter().chain(group).cloned().collect(),
+        numbers: columns.iter().map(|column| (column.value)(row).map(|count| count as f64)).collect(),
     }
 }
 
-fn describe(usage: &[UsageReport]) -> String {
-    let row = |usage: &UsageReport| {
-        let counts = counts(usage).map(|count| count.to_string());
-        [usage.from.clone(), usage.tenant.clone()].into_iter().chain(counts).collect()
+fn describe(usage: &[UsageReport], by: Option<&str>) -> String {
+    let cells = |row: &UsageReport| {
+        let group =
+            row.group.iter().map(|group| if group.value.is_empty() { "(none)" } else { &group.value });
+        let texts = [&*row.from, &row.tenant].into_iter().chain(group).map(str::to_owned);
+        let number = |column: &Column| (column.value)(row).map_or_else(|| "-".to_owned(), |n| n.to_string());
+        texts.chain(columns(by).iter().map(number)).collect()
     };
-    let header = [&["FROM", "TENANT"][..], &COUNTS.map(|(title, _)| title)].concat();
-    format_table(&header, &usage.iter().map(row).collect::<Vec<_>>())
+    let label = by.map(str::to_uppercase);
+    let numbers = columns(by).iter().map(|column| column.title);
+    let header = Vec::from_iter(["FROM", "TENANT"].into_iter().chain(label.as_deref()).chain(numbers));
+    format_table(&header, &Vec::from_iter(usage.iter().map(cells)))
+}
+
+/// The effect of a change of retention on the disks, as a paragraph.
+pub(super) fn describe_projection(report: &TenantReport) -> String {
+    let Some(ProjectedDiskReport { before_bytes, after_bytes }) = report.projected_disk else {
+        return String::new();
+    };
+    format!(
+        "\nProjected disk use of all replicas, at the ingestion rate of the last hour: {} (before: {})\n",
+        format_bytes(after_bytes),
+        format_bytes(before_bytes)
+    )
 }
 
 /// Compares new limits with what a tenant used within the last day.
@@ -150,15 +199,17 @@ fn describe_comparison(usage: &[UsageReport], current: &TenantReport, proposed: 
         _ => None,
     };
     let mut rows = Vec::new();
-    for (before, after) in current.settings.iter().zip(&proposed.settings) {
-        if before.value == after.value {
+    for after in &proposed.settings {
+        let before = current.settings.iter().find(|before| before.name == after.name);
+        let before = before.map_or("-", |before| &before.value);
+        if before == after.value {
             continue;
         }
         let used = used(&after.name);
         let is_over = used.zip(after.value.parse().ok()).is_some_and(|(used, max): (u64, u64)| used > max);
         let note = if is_over { "usage exceeds the new limit" } else { "" };
         let used = used.map_or_else(|| "-".to_owned(), |used| used.to_string());
-        rows.push(vec![after.name.clone(), before.value.clone(), after.value.clone(), used, note.to_owned()]);
+        rows.push(vec![after.name.clone(), before.to_owned(), after.value.clone(), used, note.to_owned()]);
     }
     if rows.is_empty() {
         return "nothing would change\n".to_owned();
@@ -190,6 +241,7 @@ mod tests {
                 settings,
                 blocked_queries: Vec::new(),
                 expiring: Vec::new(),
+                projected_disk: None,
             }
         };
         let usage = [UsageReport { series: 500, ..UsageReport::default() }];

@@ -32,7 +32,7 @@ Exit codes:
   2  invalid command line
   3  a check found a problem (doctor, verify and diff commands, promql test, rules lint, ring can-stop, apply --exit-code)
   4  nothing was changed: the change would lose data or was not confirmed
-  5  --wait timed out; shard moves continue in the background
+  5  --wait timed out; the operation continues in the background
   6  the result is incomplete: some nodes did not respond";
 
 /// Prints the warnings of a response. With any warning, the result counts as incomplete.

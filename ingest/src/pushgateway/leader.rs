@@ -8,13 +8,15 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use prost::Message as _;
 use saturn_cluster::store::{self, ShardStore};
 use saturn_cluster::{
-    Cluster, LeaderTask, Leadership, NodeContext, Protobuf, ServiceCall, ServiceError, ServiceResult,
-    Serving, StoreEntry,
+    Cluster, EntryErasure, ErasableEntries, LeaderTask, Leadership, NodeContext, Protobuf, ServiceCall,
+    ServiceError, ServiceResult, Serving, StoreEntry,
 };
 use saturn_formats::decoders::{Point, PointValue};
 use saturn_formats::prometheus::histogram::PbHistogram;
 use saturn_formats::prometheus::relabel::RelabelRule;
-use saturn_model::{Fingerprint, METRIC_NAME, STALE_NAN_BITS, TenantId, decode_label_pairs};
+use saturn_model::{
+    ErasedSeries, Fingerprint, METRIC_NAME, STALE_NAN_BITS, ShardId, TenantId, decode_label_pairs,
+};
 use saturn_replication::Tenant;
 
 use super::messages::{GroupChange, GroupChanged, Replaces};
@@ -158,6 +160,24 @@ async fn apply(
         group.refreshed_ms = time_ms;
     }
     Ok(GroupChanged { time_ms, rejection: None })
+}
+
+impl ErasableEntries for Ingest {
+    fn erase(&self, key: &str, value: &[u8], series: &ErasedSeries) -> Option<EntryErasure> {
+        let mut group: StoredGroup = key.starts_with(KEY_PREFIX).then(|| store::read(key, value).ok())??;
+        let is_erased = |labels: &str| {
+            series.contains(|wanted| {
+                decode_label_pairs(labels).find(|(name, _)| *name == wanted).map(|(_, value)| value)
+            })
+        };
+        let erased = group.series.extract_if(.., |labels, _| is_erased(labels)).count();
+        group.histograms.retain(|labels, _| group.series.contains_key(labels));
+        (erased > 0).then(|| EntryErasure::Replace(entry(key, &group).value))
+    }
+
+    fn reload(&self, shard: ShardId, _: &[String]) {
+        self.leaders.groups.invalidate(|lead, ()| lead.shard == shard);
+    }
 }
 
 fn entry(key: &str, group: &StoredGroup) -> StoreEntry {

@@ -24,6 +24,7 @@
 
 mod batch;
 mod cardinality;
+mod erased_series;
 mod exemplar;
 mod fingerprint;
 mod histogram;
@@ -33,6 +34,7 @@ mod limits;
 mod matcher;
 mod memory;
 mod metadata;
+mod metric_aliases;
 mod metrics;
 mod sample;
 mod series;
@@ -50,6 +52,7 @@ pub use batch::{BatchHistograms, LostSamples, ShardBatch};
 pub use cardinality::{
     Cardinality, CardinalityFilter, DistinctCounter, LabelCardinality, RejectedSeries, top_counts,
 };
+pub use erased_series::ErasedSeries;
 pub use exemplar::{Exemplar, SeriesExemplars};
 pub use fingerprint::cache::{FingerprintCache, LabelBytesKey, RequestFingerprints, TenantFingerprints};
 pub use fingerprint::insertion_order_map::InsertionOrderMap;
@@ -69,6 +72,7 @@ pub use memory::budget::{Footprint, OverBudget, SampleBudget};
 pub use memory::cache::BoundedCache;
 pub use memory::{MemoryPool, MemoryReservation, OutOfMemory};
 pub use metadata::{MetricMetadata, MetricType};
+pub use metric_aliases::MetricAliases;
 pub use sample::retraction::{RETRACTION_BITS, is_retraction};
 pub use sample::stale::{STALE_NAN_BITS, is_stale_nan};
 pub use sample::{

@@ -77,6 +77,8 @@ limits! {
     series_max: u64 = 5_000_000, Count(0, UNLIMITED);
     /// Maximum number of active series per metric name.
     series_per_metric_max: u64 = 2_000_000, Count(0, UNLIMITED);
+    /// Maximum number of active series per value of usage_label. A selector sets it for some values.
+    series_per_group_max: u64 = u64::MAX, Count(0, UNLIMITED);
     /// Maximum number of distinct hosts in the instance label of active series, ignoring ports.
     hosts_max: u64 = 100_000, Count(0, UNLIMITED);
     /// Maximum size of the tenant's samples on disk, before replication. At the limit, writes are rejected.

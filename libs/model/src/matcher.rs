@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 use crate::work::{self, CompiledRegex};
 
 mod compile;
+mod digests;
 mod re2;
+
+use digests::Digests;
 
 pub use compile::{CompileError, REGEX_SIZE_BYTES_MAX, compile_regex};
 
@@ -61,6 +64,8 @@ enum Pattern {
     Prefix { prefix: String, rest: Wildcard },
     /// Any other expression, with the literal prefix of all its matches, if there is one.
     Regex { regex: Arc<CompiledRegex>, prefix: String },
+    /// The values with these digests.
+    Digests(Digests),
 }
 
 /// The wildcard that follows a prefix.
@@ -117,6 +122,10 @@ pub fn compile_anchored_regex(pattern: &str) -> Result<Arc<CompiledRegex>, Match
 impl Pattern {
     /// Parses a regular expression, and compiles it unless it is a list of values or a prefix.
     fn parse(pattern: &str) -> Result<Self, MatcherError> {
+        if let Some(digests) = Digests::parse(pattern) {
+            return Ok(Pattern::Digests(digests));
+        }
+
         let translated = translate_re2(pattern)?;
         let over_budget = |error| MatcherError::new(pattern, error);
         work::charge_steps(2 * compile::parse_steps(&translated).map_err(over_budget)?)
@@ -149,6 +158,7 @@ impl Pattern {
                     && (*rest == Wildcard::ZeroOrMore || value.len() > prefix.len())
             }
             Pattern::Regex { regex, .. } => regex.is_match(value),
+            Pattern::Digests(digests) => digests.contains(value),
         }
     }
 }
@@ -283,6 +293,29 @@ impl Matcher {
         Self { name: name.into(), ..self.clone() }
     }
 
+    /// Returns the same condition with digests instead of the values that it selects. `None` for a pattern that is neither
+    /// a list nor a wildcard. A negative condition names what is not selected, and stays as it is.
+    pub fn concealed(&self) -> Option<Self> {
+        match &*self.pattern {
+            _ if self.is_negative() => Some(self.clone()),
+            Pattern::Values(values) if values.iter().all(String::is_empty) => Some(self.clone()),
+            Pattern::Values(values) => {
+                let digests = Digests::of(values);
+                let value = digests.to_string().into();
+                let pattern = Arc::new(Pattern::Digests(digests));
+                Some(Self { name: Arc::clone(&self.name), op: MatchOp::Regex, value, pattern })
+            }
+            Pattern::Prefix { prefix, .. } => prefix.is_empty().then(|| self.clone()),
+            Pattern::Digests(_) => Some(self.clone()),
+            Pattern::Regex { .. } => None,
+        }
+    }
+
+    /// Whether it has digests instead of values.
+    pub fn is_concealed(&self) -> bool {
+        matches!(*self.pattern, Pattern::Digests(_))
+    }
+
     /// The label name.
     pub fn name(&self) -> &str {
         &self.name
@@ -308,6 +341,7 @@ impl Matcher {
     pub fn matches_within_budget(&self, value: &str) -> bool {
         let steps = match &*self.pattern {
             Pattern::Regex { regex, .. } => regex.check_match(value).map(|()| regex.typical_steps(value)),
+            Pattern::Digests(_) => Ok(value.len()),
             Pattern::Values(_) | Pattern::Prefix { .. } => Ok(0),
         };
         steps.and_then(|steps| work::charge_steps(1 + steps)).is_ok() && self.matches(value)

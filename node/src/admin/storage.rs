@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::http::header::WARNING;
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{ApiError, Params, Tenant, Warnings, success_of};
-use saturn_model::{Selection, TimestampMs};
+use saturn_model::{Selection, TenantId, TimestampMs};
 use saturn_storage::{Corruption, Engine, StorageError};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -19,6 +19,19 @@ pub(crate) async fn delete_series(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
+    let selections = selections(&tenant.id, &params)?;
+    admin.replicator.delete_series(&tenant.id, &selections).await?;
+
+    let is_widened = !admin.state.cluster()?.cut_periods(&selections[0]).is_empty();
+    let warning = is_widened.then(|| [(WARNING, format!("299 saturn {WIDENED:?}"))]);
+    Ok((StatusCode::NO_CONTENT, warning, ()).into_response())
+}
+
+pub(crate) const WIDENED: &str =
+    "the range ends in a downsampled day; downsampled series lose whole periods of their finest resolution";
+
+/// The samples that the parameters of a deletion select. There is at least one selection.
+pub(crate) fn selections(tenant: &TenantId, params: &Params) -> Result<Vec<Selection>, ApiError> {
     let start = params.time("start")?.unwrap_or(TimestampMs(i64::MIN));
     let end = params.time("end")?.unwrap_or(TimestampMs(i64::MAX));
     if end < start {
@@ -28,17 +41,9 @@ pub(crate) async fn delete_series(
     if selectors.is_empty() {
         return Err(ApiError::bad_data("no match[] parameter provided"));
     }
-    let selection = |matchers| Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
-    let selections: Vec<Selection> = selectors.into_iter().map(selection).collect();
-    admin.replicator.delete_series(&tenant.id, &selections).await?;
-
-    let is_widened = !admin.state.cluster()?.cut_periods(&selections[0]).is_empty();
-    let warning = is_widened.then_some([(WARNING, WIDENED)]);
-    Ok((StatusCode::NO_CONTENT, warning, ()).into_response())
+    let selection = |matchers| Selection { tenant: tenant.clone(), matchers, start, end, windows: None };
+    Ok(selectors.into_iter().map(selection).collect())
 }
-
-const WIDENED: &str = "299 saturn \"the range ends in a downsampled day; downsampled series lose whole \
-     periods of their finest resolution\"";
 
 /// `POST /api/v1/admin/tsdb/clean_tombstones`: frees the space of deleted samples, for all tenants.
 pub(crate) async fn clean_tombstones(State(admin): State<AdminState>) -> Result<StatusCode, ApiError> {

@@ -13,7 +13,7 @@ use saturn_cluster::{Expiry, Serving};
 use saturn_ingest::parse_settings;
 use saturn_model::{TenantId, TenantSelector};
 use saturn_query_frontend::blocked_query;
-use saturn_ring::{SettingUnit, TenantChanges, TenantSetting};
+use saturn_ring::{SettingUnit, TenantChanges, TenantConfigs, TenantSetting, USAGE_LABEL, is_retention};
 
 use super::{AdminState, conditions};
 use crate::tenant_deletion;
@@ -48,14 +48,20 @@ pub(crate) async fn change(
     let _turn = conditions::begin(&admin, &params).await?;
     conditions::check_values(&params, &cluster.tenant(tenant.as_ref())?)?;
 
-    if params.flag("dry_run")? {
-        return Ok(success_of(
-            &cluster.preview_tenant(&assumed(&params)?, tenant.as_ref(), &changes).await?,
-            &Warnings::default(),
-        ));
+    let before = admin.state.serving()?.coordinator.tenants();
+    let has_retention = changes.keys().any(|name| is_retention(name));
+    let after = has_retention.then(|| before.with_changes_keeping_tiers(tenant.as_ref(), &changes));
+
+    let mut report = if params.flag("dry_run")? {
+        cluster.preview_tenant(&assumed(&params)?, tenant.as_ref(), &changes).await?
+    } else {
+        cluster.set_tenant(tenant.clone(), changes, expiry(&params)?).await?;
+        cluster.tenant(tenant.as_ref())?
+    };
+    if let Some(after) = after {
+        report.projected_disk = admin.usage.project_disk(tenant.as_ref(), &before, &after).await;
     }
-    cluster.set_tenant(tenant.clone(), changes, expiry(&params)?).await?;
-    Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
+    Ok(success_of(&report, &Warnings::default()))
 }
 
 /// `POST /api/v1/admin/tenants/NAME/delete`: deletes all data of the tenant, and leaves it suspended. With
@@ -250,7 +256,8 @@ fn setting(
     let stored = TenantSetting::stored_name(name);
     // The cluster rejects an unknown name and lists the valid ones, so its value does not matter.
     let value = named(&stored).map_or(Ok(0), |setting| value(name, text, setting.unit))?;
-    Ok((stored, Some(value)))
+    let is_label = stored.starts_with(USAGE_LABEL) && value == 1;
+    Ok((if is_label { TenantConfigs::usage_label_name(text) } else { stored }, Some(value)))
 }
 
 /// The changes that a dry run assumes, by tenant.

@@ -1,24 +1,29 @@
 //! Adapter that gives the archive crate access to a shard's Raft group and replicas, on the leader.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use saturn_archive::{
-    ArchiveLeaderState, ArchiveRound, ArchiveSpan, PREFIX, PendingObject, ShardDeletions, ShardGroup,
-    StoreWrite, read_index, with_deletions,
+    ArchiveLeaderState, ArchiveRound, ArchiveSpan, ErasureStep, PREFIX, PendingObject, ShardDeletions,
+    ShardGroup, StoreWrite, TenantRetention, read_index, with_deletions,
 };
 use saturn_cluster::families::Backup;
 use saturn_cluster::{Cluster, ClusterError, ClusterSettings, Leadership, Serving, StoreEntry};
 use saturn_model::{ShardId, TenantId, TimestampMs};
-use saturn_ring::{ArchiveIndex, ArchivedObject, LossCause, PARQUET_EXPORT, TenantSetting};
+use saturn_ring::{
+    ARCHIVE_RETENTION, ArchiveIndex, ArchivedObject, LossCause, PARQUET_EXPORT, TenantSetting,
+};
 use saturn_storage::KeyValue;
 
 use super::Archiver;
-use crate::archiver::restore::job::RestoreJob;
+use crate::archiver::restore::job::{self, RestoreJob};
 use crate::archiver::schedule::RoundPlan;
 
 /// Maximum size of the entries that are written at once.
 const BATCH_BYTES: usize = 512 << 10;
+/// How long a step of an erasure waits for a round. It is less than the timeout of the request.
+const ROUND_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct LedShard<'a> {
     pub(super) archiver: &'a Archiver,
@@ -80,26 +85,7 @@ impl LedShard<'_> {
         }
 
         let gathered = self.gather(state, plan).await;
-        let settings = cluster.settings()?;
-        let now_ms = archiver.clock.now_ms();
-        let round = ArchiveRound {
-            view: &archiver.view,
-            engine: &serving.engine,
-            shard: lead.shard,
-            writer: (settings.cluster, lead.term()),
-            now_ms,
-            retention_ms: archiver.clock.retention_ms(),
-            parquet_tenants: self.parquet_tenants(&settings),
-            settings: (lead.shard == ShardId(0)).then(|| serde_json::to_vec(&settings)).transpose()?,
-            accepts_loss: plan.accepts_loss,
-            includes_open_windows: plan.includes_open_windows,
-            includes_imports: plan.is_requested || plan.includes_open_windows,
-            deletions_wait_from_ms: serving.engine.deletions_wait_from(now_ms).filter(|_| !plan.is_requested),
-            scrubs: plan.scrubs,
-            owner,
-            shard_count: cluster.shard_count()?,
-        };
-        let mut undone = round.run(self, state).await?;
+        let mut undone = self.round(plan, owner)?.run(self, state).await?;
 
         if gathered.is_some() {
             state.request_listing();
@@ -107,6 +93,59 @@ impl LedShard<'_> {
         undone.extend(gathered);
         undone.extend(self.lost_samples());
         Ok(undone)
+    }
+
+    /// Runs a step of an erasure, unless a round or a restore is at work. Returns the revision of the latest catalogue.
+    pub(super) async fn erase(&self, step: ErasureStep) -> Result<u64> {
+        let Self { archiver, serving, lead } = *self;
+        let cluster = &serving.cluster;
+        let turn = tokio::time::timeout(ROUND_WAIT_MAX, archiver.index_locks.lock(lead.shard)).await;
+        let _no_round = turn.ok().context("a round of archiving is running")?;
+        cluster.confirm_leadership(lead).await?;
+
+        ensure!(!job::is_drill(cluster, lead.shard), "this cluster was restored with --read-only");
+        let is_merging = RestoreJob::read(cluster, lead.shard)?.is_some_and(|job| !job.is_merged);
+        ensure!(!is_merging && cluster.restoring_ranges() == 0, "a restore is not finished");
+        let owner = archiver.check_owner(cluster.settings()?.cluster).await?;
+        self.round(&RoundPlan::default(), owner)?.erase(self, step).await
+    }
+
+    fn round(&self, plan: &RoundPlan, owner: u64) -> Result<ArchiveRound<'_>> {
+        let Self { archiver, serving, lead } = *self;
+        let settings = serving.cluster.settings()?;
+        let now_ms = archiver.clock.now_ms();
+        Ok(ArchiveRound {
+            view: &archiver.view,
+            engine: &serving.engine,
+            shard: lead.shard,
+            writer: (settings.cluster, lead.term()),
+            now_ms,
+            retention_ms: archiver.clock.retention_ms(),
+            parquet_tenants: self.parquet_tenants(&settings),
+            tenant_retentions: self.tenant_retentions(&settings),
+            settings: (lead.shard == ShardId(0)).then(|| serde_json::to_vec(&settings)).transpose()?,
+            accepts_loss: plan.accepts_loss,
+            includes_open_windows: plan.includes_open_windows,
+            includes_imports: plan.is_requested || plan.includes_open_windows,
+            deletions_wait_from_ms: serving.engine.deletions_wait_from(now_ms).filter(|_| !plan.is_requested),
+            scrubs: plan.scrubs,
+            owner,
+            shard_count: serving.cluster.shard_count()?,
+        })
+    }
+
+    /// Nothing expires while the cluster can be rolled back to a release that keeps everything.
+    fn tenant_retentions(
+        &self,
+        ClusterSettings { tenants, .. }: &ClusterSettings,
+    ) -> BTreeMap<TenantId, TenantRetention> {
+        let retentions =
+            tenants.archive_retentions().into_iter().filter(|_| self.serving.engine.has_latest_format());
+        let with_origin = |(tenant, period_ms): (TenantId, u64)| {
+            let is_explicit = tenants.own_value(Some(&tenant), ARCHIVE_RETENTION).is_some();
+            (tenant, TenantRetention { period_ms, is_explicit })
+        };
+        retentions.map(with_origin).collect()
     }
 
     /// A round does not notice a day that this node lacks altogether.

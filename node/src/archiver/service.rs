@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use saturn_archive::ErasureStep;
 use saturn_cluster::families::{Backup, KeyFamily, Quota, Standby, family};
 use saturn_cluster::{Json, Rejection, Service, ServiceCall, ServiceError, ServiceResult, encode_json};
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,10 @@ pub(crate) enum ArchiveRequest {
     /// Drops archived days before their retention ends.
     #[serde(rename = "Release")]
     Evict(Eviction),
+    /// Runs a step of an erasure in a shard.
+    Erase(ErasureStep),
+    /// Makes the node read only the current objects, and empties its cache.
+    ForgetObjects,
 }
 
 impl From<SaveOptions> for ArchiveRequest {
@@ -83,6 +88,14 @@ pub(crate) async fn handle(
             encode_json(&index)
         }
         ArchiveRequest::Evict(eviction) => encode_json(&archiver.evict(&eviction)),
+        ArchiveRequest::Erase(step) => {
+            let serving = archiver.state.serving()?;
+            let shard = LedShard { archiver: &archiver, serving: &serving, lead: call.leadership()? };
+            encode_json(&shard.erase(step).await.map_err(service_error)?)
+        }
+        ArchiveRequest::ForgetObjects => {
+            encode_json(&archiver.forget_objects(&*archiver.state.serving()?).await)
+        }
     })
 }
 

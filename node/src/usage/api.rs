@@ -14,7 +14,7 @@ use saturn_proto::report::UsageReport;
 use saturn_ring::AccessScope;
 
 use super::UsageRecorder;
-use super::report::Usage;
+use super::report::Scope;
 
 const HOUR_MS: i64 = 3_600_000;
 /// Default time range of a usage report.
@@ -31,7 +31,11 @@ const UNUSED_MS_MIN: i64 = 3_600_000;
 /// The parameter that [`usage_period_ms`] reads.
 pub(crate) const USAGE_PERIOD: Parameter =
     duration("last", "The time within which a read counts. Default: `30d`.");
-const PERIODS: [Parameter; 3] = [
+const PERIODS: [Parameter; 4] = [
+    text(
+        "by",
+        "Divides each tenant by the values of this label, for the time in which it was its `usage_label`.",
+    ),
     time("start", "The start of the first period. Default: the full hour a day before the end."),
     time("end", "The end of the last period, which may be shorter. Default: now."),
     duration("step", "The length of each period. Default: `1h`. Minimum: `1m`."),
@@ -63,9 +67,8 @@ async fn usage_of_all(
 ) -> Result<Response, ApiError> {
     let named = params.all("tenant").map(TenantId::new).collect::<Result<Vec<_>, _>>();
     let named = named.map_err(|error| ApiError::parameter("tenant", &error.to_string()))?;
-    let usage = usage(&recorder, Some(&named[..]).filter(|named| !named.is_empty()), &params).await?;
-    let warnings = Warnings { warnings: usage.warnings(), ..Warnings::default() };
-    Ok(success_of(&usage.into_rows(), &warnings))
+    let tenants = Some(&named[..]).filter(|named| !named.is_empty());
+    usage(&recorder, Scope { tenants, by: params.get("by"), includes_deleted: true }, &params).await
 }
 
 /// `GET /api/v1/usage`: the usage of the request's tenants.
@@ -75,25 +78,11 @@ async fn usage_of_tenant(
     params: Params,
 ) -> Result<Response, ApiError> {
     let named: Vec<_> = tenants.iter().map(|tenant| tenant.id.clone()).collect();
-    let usage = usage(&recorder, Some(&named), &params).await?;
-    let warnings = Warnings { warnings: usage.warnings(), ..Warnings::default() };
-    let mut found = usage.into_rows();
-    // Usage from before a deletion belongs to an earlier owner of the name.
-    let configs = recorder.node.state.serving()?.coordinator.tenants();
-    found.retain(|usage| {
-        let deleted_ms = TenantId::new(&usage.tenant).ok().and_then(|tenant| configs.deleted_at_ms(&tenant));
-        deleted_ms.is_none_or(|ms| {
-            usage.from.parse().is_ok_and(|from: jiff::Timestamp| from.as_millisecond() >= ms)
-        })
-    });
-    Ok(success_of(&found, &warnings))
+    usage(&recorder, Scope { tenants: Some(&named), by: params.get("by"), includes_deleted: false }, &params)
+        .await
 }
 
-async fn usage(
-    recorder: &UsageRecorder,
-    tenants: Option<&[TenantId]>,
-    params: &Params,
-) -> Result<Usage, ApiError> {
+async fn usage(recorder: &UsageRecorder, scope: Scope<'_>, params: &Params) -> Result<Response, ApiError> {
     let end = params.time("end")?.map_or_else(|| recorder.node.clock.now_ms(), |time| time.0);
     let step = params.duration_ms("step")?.unwrap_or(HOUR_MS);
     if step < USAGE_STEP_MS_MIN {
@@ -108,7 +97,17 @@ async fn usage(
     if end.checked_sub(start).is_none_or(|length| length <= 0) {
         return Err(ApiError::parameter("end", "end timestamp must be after start time"));
     }
-    recorder.report(tenants, start..end, step).await
+
+    let serving = recorder.node.state.serving()?;
+    let usage = recorder.report(scope, start..end, step).await?;
+    let mut warnings = usage.warnings();
+    let rows = usage.into_rows(&serving);
+    if let Some(label) = scope.by.filter(|_| rows.is_empty()) {
+        warnings.push(format!(
+            "no usage by {label:?} is recorded for this time: recording begins with `saturnctl tenant set usage_label={label}`"
+        ));
+    }
+    Ok(success_of(&rows, &Warnings { warnings, ..Warnings::default() }))
 }
 
 /// The parameter `last`: the time within which a read counts.

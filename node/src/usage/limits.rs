@@ -9,8 +9,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use saturn_cluster::Serving;
 use saturn_model::{TenantId, TimestampMs};
-use saturn_promql::{SampleValue, Value};
-use saturn_query_frontend::QueryTime;
 use saturn_ring::{TenantConfigs, TenantSetting};
 
 use super::UsageRecorder;
@@ -55,13 +53,12 @@ impl UsageRecorder {
             }
         };
         if serving.cluster.leads_metadata() {
-            let time = QueryTime::Instant(TimestampMs(self.node.clock.now_ms()));
+            let time = TimestampMs(self.node.clock.now_ms());
             for (limit, query) in LIMITS {
                 // After an error, the gauges keep their values.
-                let Ok(Value::Vector(samples)) = self.query(query.to_owned(), time).await else { return };
-                for sample in samples {
-                    let tenant = TenantId::new(sample.labels.get("tenant").unwrap_or_default());
-                    if let (Ok(tenant), SampleValue::Float(used)) = (tenant, sample.value) {
+                let Ok(samples) = self.query_at(query.to_owned(), time).await else { return };
+                for (labels, used) in samples {
+                    if let Ok(tenant) = TenantId::new(labels.get("tenant").unwrap_or_default()) {
                         add(&tenant, limit, used);
                     }
                 }

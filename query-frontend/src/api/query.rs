@@ -362,7 +362,7 @@ async fn admit<'a, T: Ord + Send + 'static>(
     params: &'a Params,
     without_match: WithoutMatch,
 ) -> Result<Admitted<'a, T>, ApiError> {
-    let selections = selections(tenants, params, without_match)?;
+    let selections = api.frontend.with_aliases(selections(tenants, params, without_match)?)?;
     let context = QueryContext::of_request(tenants);
     let serving = api.state.serving()?;
     let _permit = api.frontend.admit(&context).await?;

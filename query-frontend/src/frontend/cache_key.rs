@@ -26,6 +26,7 @@ pub(super) fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams
         tenants: context.tenants.clone(),
         is_federated: context.is_federated(),
         merged_into: context.merged_into.clone(),
+        aliases: Vec::new(),
         text: text.clone(),
         filters: filters.clone(),
         reads_raw_samples: *resolution == ReadResolution::Raw,

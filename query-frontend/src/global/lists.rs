@@ -134,8 +134,9 @@ pub(crate) async fn list_locally(
         || ListBounds { limit: usize::try_from(request.limit).unwrap_or(usize::MAX), budget: &budget };
     let (start, end) = (TimestampMs(request.start_ms), TimestampMs(request.end_ms));
     let mut listing = Listing { response: &mut response, shards: read.tenant.read_shards.len() };
-    for matchers in filters.alternatives().iter().cloned() {
-        let selection = Selection { tenant: read.tenant.id.clone(), matchers, start, end, windows: None };
+    let selection =
+        |matchers| Selection { tenant: read.tenant.id.clone(), matchers, start, end, windows: None };
+    for selection in frontend.with_aliases(filters.alternatives().iter().cloned().map(selection).collect())? {
         frontend.queried_metrics.observe_listing(&selection, request.kind(), &request.name);
         match request.kind() {
             Kind::Series => listing.add(coordinator.series(&selection, bounds()).await, |labels| {

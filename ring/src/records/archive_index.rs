@@ -8,7 +8,7 @@
 //! 2. The leader lists all objects in a *catalogue*, from which a restore starts, and then records that the
 //!    catalogue exists.
 //! 3. A replica drops raw samples only if the archive has all of them, in an object that a catalogue lists.
-//! 4. Replaced objects are kept for some days. Objects that are not in the index are removed by a later
+//! 4. Replaced objects are kept for some days, or until an erasure. Objects that are not in the index are removed by a later
 //!    leader, because the leader that uploaded them can no longer add them.
 //! 5. Samples leave the archive only by a recorded [`ArchiveDeletion`], or by the archive's own retention.
 //! 6. Each owner of the archive has its own range of revisions, so a former one cannot write the latest catalogue. A new

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_model::settings::{QUANTILE_SKETCHES, RETENTION, split_selector, tier_of};
+use saturn_model::settings::{ARCHIVE_RETENTION, FOREVER, RETENTION, split_selector, tier_of};
 use saturn_model::{TenantId, Tier};
 
 use super::tenants::{TenantChanges, TenantConfigs};
@@ -56,8 +56,7 @@ impl TenantConfigs {
         let mut all = Vec::new();
         for (tenant, record) in &self.records {
             let settings = record.settings.keys().filter_map(|name| split_selector(name));
-            let selectors =
-                settings.filter(|(name, _)| *name != QUANTILE_SKETCHES).map(|(_, selector)| selector);
+            let selectors = settings.filter(|(name, _)| is_retention(name)).map(|(_, selector)| selector);
             for selector in selectors.collect::<BTreeSet<_>>() {
                 let retention = Retentions::from_settings(|name| {
                     let own = self.configured_value(Some(tenant), name, selector);
@@ -68,6 +67,26 @@ impl TenantConfigs {
         }
         all.sort_by_key(|(tenant, _, retention)| (*tenant, std::cmp::Reverse(*retention)));
         all
+    }
+
+    /// How long the archive keeps the samples of the tenants that limit this. It keeps at least all that the nodes do.
+    pub fn archive_retentions(&self) -> BTreeMap<TenantId, u64> {
+        let of_tenant = |tenant: &TenantId| {
+            let set = self.value_by_name(Some(tenant), ARCHIVE_RETENTION);
+            (set != FOREVER).then(|| (tenant.clone(), set.max(self.retentions(Some(tenant)).longest())))
+        };
+        let mut all: BTreeMap<TenantId, u64> = self.records.keys().filter_map(of_tenant).collect();
+        for (tenant, _, retentions) in self.series_retentions() {
+            all.entry(tenant.clone()).and_modify(|ms| *ms = retentions.longest().max(*ms));
+        }
+        all.retain(|_, ms| *ms != FOREVER);
+        all
+    }
+
+    /// The retention in the archive that follows from a tenant's own `retention`, unless one is set for all tenants.
+    pub(super) fn implied_archive_retention(&self, tenant: Option<&TenantId>) -> Option<u64> {
+        self.own_value(Some(tenant?), RETENTION)?;
+        self.own_value(None, ARCHIVE_RETENTION).is_none().then(|| self.retentions(tenant).longest())
     }
 
     /// The retention of a tier that follows from the `retention` of a tenant or a selector, if that is set.

@@ -14,7 +14,8 @@ use std::ops::Range;
 
 use imbl::OrdMap;
 use saturn_model::settings::{
-    DAY_MS, FOREVER, QUANTILE_SKETCHES, SHARDS, TenantSetting, split_selector, tier_of,
+    ARCHIVE_RETENTION, DAY_MS, FOREVER, QUANTILE_SKETCHES, SHARDS, TenantSetting, USAGE_LABEL,
+    split_selector, tier_of,
 };
 use saturn_model::{Limits, TenantId, TenantSelector};
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,7 @@ use crate::{ShardGenerations, ShuffleShardSize};
 /// The beginning of the hidden default settings that record retired secrets.
 pub(super) const RETIRED_PREFIX: &str = "retired:";
 /// Samples are certainly deleted this long after they expire, because retention drops whole days.
-const DELETION_MARGIN_MS: u64 = 2 * DAY_MS;
+pub const DELETION_MARGIN_MS: u64 = 2 * DAY_MS;
 
 /// The settings of all tenants: defaults and per-tenant overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,7 +161,10 @@ impl TenantConfigs {
         selector: &str,
     ) -> Option<u64> {
         let own = self.own_value(tenant, &format!("{name}{selector}"));
-        own.or_else(|| self.implied_retention(tenant, tier_of(name)?, selector))
+        own.or_else(|| match name {
+            ARCHIVE_RETENTION => self.implied_archive_retention(tenant),
+            _ => self.implied_retention(tenant, tier_of(name)?, selector),
+        })
     }
 
     /// The time before which the samples of all tenants lie, as of `now_ms`.
@@ -300,6 +304,7 @@ impl TenantConfigs {
         }
         let described = changes.iter().filter(|(name, _)| !name.starts_with(RETIRED_PREFIX));
         let descriptions = described.map(|(name, value)| match (TenantSetting::by_name(name), value) {
+            (Some(setting), Some(1)) if setting.name == USAGE_LABEL => name.clone(),
             (Some(setting), Some(value)) => format!("{name}={}", setting.format_value(*value)),
             (None, Some(value)) => format!("{name}={value}"),
             (_, None) => format!("{name} back to the default"),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use saturn_cluster::Cluster;
+use saturn_cluster::{Cluster, Serving};
 use saturn_model::{MetricWatch, TenantId, WatchReport};
 use saturn_ring::NodeId;
 
@@ -38,6 +38,24 @@ impl Alerting {
                 self.poll_late_samples(&cluster).await;
             }
         }
+    }
+
+    /// Answers a watch on this node. The late samples of a metric's aliases count as its own.
+    pub(crate) fn watch_with_aliases(&self, serving: &Serving, watch: &MetricWatch) -> WatchReport {
+        let aliases = self.evaluation.ingest.aliases(&watch.tenant);
+        let pairs = watch.inputs.iter().flat_map(|input| aliases.of(input).map(move |alias| (input, alias)));
+        let pairs = Vec::from_iter(pairs);
+
+        let mut widened = watch.clone();
+        widened.inputs.extend(pairs.iter().map(|(_, alias)| (*alias).to_owned()));
+        let stored = serving.replica.watch(&widened);
+        let mut report = stored.clone();
+        for (input, alias) in pairs {
+            if let Some(late) = stored.late.get(alias) {
+                report.late.entry(input.clone()).or_default().extend_from_slice(late);
+            }
+        }
+        report
     }
 
     async fn poll_late_samples(&self, cluster: &Cluster) {

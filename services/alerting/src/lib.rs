@@ -20,6 +20,7 @@ mod api;
 mod balancer;
 mod cleanup;
 mod config;
+mod erasure;
 mod error;
 mod evaluator;
 mod late_samples;

@@ -176,6 +176,7 @@ impl Alerting {
         services.declare(&stored::ENTRIES);
         services.register(SERVICE, self, Self::handle);
         services.register_standby_documents(StandbyService::Alerting, Arc::clone(self) as _);
+        services.register_erasable_entries(Arc::clone(&self.led_shards) as _);
         let shards = Arc::clone(&self.led_shards);
         services
             .on_tenant_deletion(move |tenant| shards.all().iter().for_each(|leader| leader.forget(tenant)));
@@ -394,7 +395,9 @@ impl Alerting {
             }
             AlertingRequest::Watch(watches) => {
                 let serving = self.client.state.serving()?;
-                encode_json(&Vec::from_iter(watches.iter().map(|watch| serving.replica.watch(watch))))
+                encode_json(&Vec::from_iter(
+                    watches.iter().map(|watch| self.watch_with_aliases(&serving, watch)),
+                ))
             }
             AlertingRequest::Backfill { name, version, first, last, only_events } => {
                 let leader = self.leader_for(call)?;

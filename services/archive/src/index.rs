@@ -5,6 +5,7 @@
 //! archive/replaced/NAME    when an object was replaced, in Unix milliseconds
 //! archive/deletions/KEY    a recent deletion, or one that is not yet applied to some objects, as JSON
 //! archive/changed          the revision of the latest change that added no object
+//! archive/expired          the times of each tenant that are beyond its retention, as JSON
 //! archive/listed           the latest revision with a catalogue
 //! ```
 //!

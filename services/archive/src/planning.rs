@@ -253,7 +253,11 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Whether an object may contain series that the selections match.
-    async fn may_contain(&self, object: &ArchivedObject, selections: Vec<Selection>) -> Result<bool> {
+    pub(crate) async fn may_contain(
+        &self,
+        object: &ArchivedObject,
+        selections: Vec<Selection>,
+    ) -> Result<bool> {
         let mut kinds = vec![ArchivedRow::Names];
         kinds.extend((object.downsampled_series != Some(0)).then_some(ArchivedRow::Downsampled));
 

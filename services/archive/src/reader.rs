@@ -101,6 +101,15 @@ impl ObjectReader {
         Self { cache_key, ..self }
     }
 
+    /// Removes all files of the disk cache.
+    pub async fn clear_cache(&self) {
+        for (key, block) in &self.blocks {
+            self.blocks.invalidate(&*key).await;
+            // A read that still has the block fetches it from the store.
+            let _ = tokio::fs::remove_file(&block.path).await;
+        }
+    }
+
     /// The bucket that holds the objects.
     pub fn bucket(&self) -> &Bucket {
         &self.bucket

@@ -1,6 +1,6 @@
 //! The archiving round of a shard's leader. It follows the steps in `ring/src/records/archive_index.rs`.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,7 @@ use crate::index::{
 use crate::object_upload::{self, ObjectSpec, UploadOutcome};
 use crate::ownership::{self, NotOwner, Owner};
 use crate::parquet_export;
+use crate::tenant_retention::TenantRetention;
 use crate::view::ArchiveView;
 
 /// Time between two listings of a shard's objects.
@@ -119,6 +120,8 @@ pub struct ArchiveRound<'a> {
     pub retention_ms: i64,
     /// The tenants with Parquet export enabled.
     pub parquet_tenants: BTreeSet<TenantId>,
+    /// The tenants whose samples leave the archive before those of the others.
+    pub tenant_retentions: BTreeMap<TenantId, TenantRetention>,
     /// For shard 0: the settings of the cluster, as JSON.
     pub settings: Option<Vec<u8>>,
     /// Whether lost objects are replaced with the samples that the nodes have, even if those are fewer.
@@ -154,6 +157,14 @@ pub(crate) struct DueSpan {
     pub(crate) is_late: bool,
 }
 
+/// When the entries of the shard store are uploaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RowsUpload {
+    /// Only after a change of those that seldom change.
+    OnChange,
+    Always,
+}
+
 /// A round in progress.
 pub(crate) struct Archiver<'a, G> {
     pub(crate) round: ArchiveRound<'a>,
@@ -175,6 +186,14 @@ impl<'a> ArchiveRound<'a> {
         group: &'a G,
         state: &'a mut ArchiveLeaderState,
     ) -> Result<Vec<PendingObject>> {
+        self.open(group, state).await?.run().await
+    }
+
+    pub(crate) async fn open<G: ShardGroup>(
+        self,
+        group: &'a G,
+        state: &'a mut ArchiveLeaderState,
+    ) -> Result<Archiver<'a, G>> {
         // A deletion leaves the record only after it is in the shard store, so this read order misses none.
         let (deletions, entries) = (group.deletions()?, group.entries(PREFIX)?);
         let index = with_deletions(read_index(&entries), &deletions);
@@ -184,7 +203,7 @@ impl<'a> ArchiveRound<'a> {
             archiver.group.write_entries(vec![listed_write(0)]).await?;
             archiver.deletions = group.deletions()?;
         }
-        archiver.run().await
+        Ok(archiver)
     }
 }
 
@@ -192,8 +211,9 @@ impl<G: ShardGroup> Archiver<'_, G> {
     async fn run(&mut self) -> Result<Vec<PendingObject>> {
         let listing = self.check_store().await?;
         self.begin_own_revisions().await?;
-        self.archive_shard_store().await?;
+        self.archive_shard_store(RowsUpload::OnChange).await?;
         self.expire().await?;
+        self.expire_tenants().await?;
         self.narrow_deletions().await?;
         self.write_catalogue().await?;
         if self.round.scrubs {
@@ -282,7 +302,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Archives the group's rules, alerts and dashboards, and the settings of the cluster.
-    async fn archive_shard_store(&mut self) -> Result<()> {
+    pub(crate) async fn archive_shard_store(&mut self, upload: RowsUpload) -> Result<()> {
         let entries = self.group.entries("")?;
         let entries: Vec<_> =
             entries.into_iter().filter(|(key, _)| !key.starts_with(PREFIX.as_bytes())).collect();
@@ -292,6 +312,9 @@ impl<G: ShardGroup> Archiver<'_, G> {
             let lengths = [key.len(), value.len()].map(|length| (length as u64).to_le_bytes());
             hash.chain_update(lengths.concat()).chain_update(key).chain_update(value)
         });
+        if upload == RowsUpload::Always {
+            self.index.objects.entry(SHARD_STORE.to_owned()).and_modify(|object| object.hash = 0);
+        }
         if !entries.is_empty() || self.index.objects.contains_key(SHARD_STORE) {
             self.archive_content(SHARD_STORE, hash, postcard::to_vec(&entries)?).await?;
         }
@@ -456,7 +479,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Writes a catalogue, unless the latest revision already has one.
-    async fn write_catalogue(&mut self) -> Result<()> {
+    pub(crate) async fn write_catalogue(&mut self) -> Result<()> {
         if !self.index.is_unlisted() {
             return Ok(());
         }

@@ -86,6 +86,11 @@ impl ArchiveView {
         self.reader.bucket()
     }
 
+    /// See [`ObjectReader::clear_cache`].
+    pub async fn clear_cache(&self) {
+        self.reader.clear_cache().await;
+    }
+
     pub(crate) fn reader(&self) -> &ObjectReader {
         &self.reader
     }

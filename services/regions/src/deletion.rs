@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use saturn_api::ApiError;
+use axum::http::StatusCode;
+use saturn_api::{ApiError, Params, RegionCall, check_region_request};
 use saturn_cluster::store::{ShardStore, key, put, remove};
 use saturn_cluster::{ClusterError, Serving};
 use saturn_model::{Selection, TenantId, WireError};
@@ -18,7 +19,7 @@ use saturn_ring::{Replication, TimedDeletion};
 use crate::coverage::begin_epoch;
 use crate::documents::{DocumentHashes, fetch_changes};
 use crate::error::Result;
-use crate::peer::Peer;
+use crate::peer::{CALL_TIMEOUT, Peer};
 use crate::state::{KEY_ROOT, Replicator, call_members, replication_of, update};
 
 /// Maximum number of deletions in the log.
@@ -56,6 +57,34 @@ impl Replicator {
         // The deletion is recorded even if the client disconnects.
         let deleting = tokio::spawn(async move { this.delete_as_primary(&serving, &tenant, deletion).await });
         Ok(deleting.await.map_err(|error| ApiError::internal(error.to_string()))??)
+    }
+
+    /// Fetches the erasures that the other region of a tenant has for it, as JSON. Returns `None` if it is of a release that
+    /// cannot erase.
+    ///
+    /// # Errors
+    ///
+    /// If the tenant is not replicated, or the region does not respond.
+    pub async fn erasures_of_peer(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+    ) -> std::result::Result<Option<String>, String> {
+        let state = replication_of(serving, tenant).map_err(|error| error.to_string())?;
+        let peer = self.peer(tenant, &state).map_err(|error| error.to_string())?;
+        match peer.link.call(RegionCall::get("erasures", &peer.tenant, CALL_TIMEOUT)).await {
+            Err(error) if error.status == Some(StatusCode::NOT_FOUND) => Ok(None),
+            response => response.map(Some).map_err(|error| error.to_string()),
+        }
+    }
+
+    /// Checks that a request of another region is meant for this one.
+    ///
+    /// # Errors
+    ///
+    /// If it is not, or has another version of the protocol.
+    pub fn check_request(&self, params: &Params) -> std::result::Result<(), ApiError> {
+        check_region_request(params, self.regions.name()?)
     }
 
     /// The current time, but later than that of this node's last deletion.

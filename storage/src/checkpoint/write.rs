@@ -136,7 +136,7 @@ pub(crate) fn write(store: &Store, gives_way: &(dyn Fn() -> bool + Sync)) -> Res
 }
 
 /// Removes the checkpoint. The caller holds the `next_segment` lock.
-fn discard(store: &Store) {
+pub(crate) fn discard(store: &Store) {
     *store.checkpoint_position.lock() = None;
     remove(&store.options.dir);
 }

@@ -10,6 +10,7 @@ use crate::error::StorageError;
 use crate::head::series_quota::SeriesLimits;
 use crate::head::shard::Shard;
 use crate::head::shard::append::{AppendRules, append_all};
+use crate::head::usage_groups::UsageLabel;
 use crate::wal::AckLevel;
 
 /// Maximum number of series that are read under one lock.
@@ -60,7 +61,16 @@ impl Engine {
         let permit = store.wal().acquire_permit(bytes).await?;
         let shard = store.shard(shard);
         let room = store.series_room(SeriesLimits::default(), store.options.clock.now_ms());
-        let rules = AppendRules { limits: store.auxiliary_limits(), room, lateness: None, logs_runs: false };
+        let unlimited =
+            |label: &UsageLabel| UsageLabel { series_max: u64::MAX, overrides: Vec::new(), ..label.clone() };
+        let usage_label = store.usage_labels.read().get(&batch.tenant).as_ref().map(unlimited);
+        let rules = AppendRules {
+            limits: store.auxiliary_limits(),
+            room,
+            usage_label: usage_label.as_ref(),
+            lateness: None,
+            logs_runs: false,
+        };
         let appended = append_all(Vec::from_iter(shard.lock_for(&batch, None)), store.wal(), rules)?.pop();
         shard.mark_active(&batch.fingerprints, admitted.active_ms, store.idle_threshold());
 

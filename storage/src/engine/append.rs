@@ -16,6 +16,7 @@ use crate::head::late_writes::{self, ScreenedBatch};
 use crate::head::series_quota::{SeriesLimit, SeriesLimits};
 use crate::head::shard::append::{AppendRules, append_all};
 use crate::head::shard::{Shard, ShardAppendResult};
+use crate::head::usage_groups::UsageLabel;
 use crate::segments::keys::Window;
 use crate::wal::AckLevel;
 
@@ -98,6 +99,7 @@ struct Append<'a> {
     store: &'a Arc<Store>,
     durability: Arc<PerTenant<Durability>>,
     series_limits: Arc<PerTenant<SeriesLimits>>,
+    usage_labels: Arc<PerTenant<Option<UsageLabel>>>,
     now_ms: i64,
     /// The level that the records so far must reach.
     wait_for: Option<AckLevel>,
@@ -116,6 +118,7 @@ impl<'a> Append<'a> {
             store,
             durability,
             series_limits,
+            usage_labels: Arc::clone(&store.usage_labels.read()),
             now_ms,
             wait_for: None,
             changes: foldhash::HashMap::default(),
@@ -274,6 +277,7 @@ impl<'a> Append<'a> {
         let rules = AppendRules {
             limits: store.auxiliary_limits(),
             room: store.series_room(self.series_limits.of(&first.tenant), self.now_ms),
+            usage_label: self.usage_labels.get(&first.tenant).as_ref(),
             lateness: store.watches.lateness(first, store.options.clock.now_ms()),
             logs_runs: store.has_latest_format.load(Ordering::Acquire),
         };

@@ -10,6 +10,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::checkpoint;
 use crate::engine::metrics::gauge;
 use crate::engine::parallel;
 use crate::engine::store::Store;
@@ -192,7 +193,13 @@ pub(crate) fn clean(store: &Store) -> Result<(), StorageError> {
         || tier_compaction::compact_next_span(store, CompactionTrigger::Tombstones)?
             == CompactionOutcome::Done
     {}
-    live::remove_obsolete_files(store)
+    live::remove_obsolete_files(store)?;
+
+    {
+        let _no_checkpoint = store.next_segment.lock();
+        checkpoint::write::discard(store);
+    }
+    store.rocks.purge_rows()
 }
 
 /// Compacts raw segments if any are due, otherwise tier segments, and otherwise updates label lists. Asks

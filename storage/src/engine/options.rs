@@ -29,10 +29,18 @@ pub struct PerTenant<T> {
     pub tenants: BTreeMap<TenantId, T>,
 }
 
-impl<T: Copy> PerTenant<T> {
+impl<T> PerTenant<T> {
     /// The effective value for a tenant.
-    pub fn of(&self, tenant: &TenantId) -> T {
-        self.tenants.get(tenant).copied().unwrap_or(self.default)
+    pub fn get(&self, tenant: &TenantId) -> &T {
+        self.tenants.get(tenant).unwrap_or(&self.default)
+    }
+
+    /// A copy of that value.
+    pub fn of(&self, tenant: &TenantId) -> T
+    where
+        T: Copy,
+    {
+        *self.get(tenant)
     }
 }
 

@@ -31,6 +31,7 @@ use crate::head::rejected_series::RejectionTracker;
 use crate::head::series_quota::{BACKFILL_AGE_MS, SeriesLimit, SeriesLimits, SeriesRoom};
 use crate::head::shard::{Shard, ShardAppendResult};
 use crate::head::table::{SeriesLoad, SeriesTables};
+use crate::head::usage_groups::UsageLabel;
 use crate::history::known_series::KnownSeriesCache;
 use crate::rocks::{Meta, Rocks};
 use crate::segments::compaction::lock::CompactionLock;
@@ -106,6 +107,7 @@ pub(crate) struct Store {
     pub(crate) durability: RwLock<Arc<PerTenant<Durability>>>,
     /// The series limits of each tenant.
     pub(crate) series_limits: RwLock<Arc<PerTenant<SeriesLimits>>>,
+    pub(crate) usage_labels: RwLock<Arc<PerTenant<Option<UsageLabel>>>>,
     /// Recent additions and removals of samples, per tenant.
     pub(crate) changes: ChangeTracker,
     pub(crate) watches: Watches,
@@ -145,6 +147,7 @@ impl Store {
             written_windows: WrittenWindows::new(options.maintenance_interval),
             deletion_batches: DeletionBatches::new(options.deletion_interval),
             series_limits: RwLock::default(),
+            usage_labels: RwLock::default(),
             changes: ChangeTracker::new(),
             watches: Watches::default(),
             recent_backfills: RecentBackfills::load(&options.dir, &options.encryption),

@@ -68,7 +68,7 @@ impl HeadSamples {
     pub(crate) fn append(&mut self, ordinal: u32, timestamps: &[i64], values: &[f64]) -> usize {
         let mut unordered = UnorderedSamples::default();
         let new = self.append_ordered(ordinal, (timestamps, values), None, &mut unordered);
-        new + self.insert_unordered(unordered, |_, _| {})
+        new + self.insert_unordered(unordered, |_, _, _| {})
     }
 
     /// Adds the samples that are cheap to add, and returns their number. The others go to `unordered`. `run` has the same
@@ -107,11 +107,11 @@ impl HeadSamples {
     }
 
     /// Adds the samples that [`HeadSamples::append_ordered`] has left, and returns the number of new timestamps. Calls `changed`
-    /// for each series with new timestamps or conflicts.
+    /// with the number of new timestamps of each series that has any, or conflicts.
     pub(crate) fn insert_unordered(
         &mut self,
         UnorderedSamples(mut all): UnorderedSamples,
-        mut changed: impl FnMut(u32, Conflicts),
+        mut changed: impl FnMut(u32, usize, Conflicts),
     ) -> usize {
         let before = self.samples;
         all.sort_by_key(|sample| (sample.ordinal, sample.timestamp));
@@ -125,7 +125,7 @@ impl HeadSamples {
 
             self.samples += new;
             if new > 0 || conflicts.count > 0 {
-                changed(ordinal, conflicts);
+                changed(ordinal, new, conflicts);
             }
         }
         self.samples - before

@@ -12,6 +12,7 @@ use smart_default::SmartDefault;
 use crate::head::index::TenantIndex;
 use crate::head::memory_quota::MemoryQuota;
 use crate::head::table::{INSTANCE, SeriesLoad, host_of};
+use crate::head::usage_groups::{UsageGroups, UsageLabel};
 
 /// A series is a backfill while all of its samples are older than this.
 pub(crate) const BACKFILL_AGE_MS: i64 = 3_600_000;
@@ -43,6 +44,8 @@ pub enum SeriesLimit {
     Tenant,
     /// [`SeriesLimits::per_metric`]
     Metric,
+    /// [`UsageLabel::limit_of`]
+    Group,
     /// [`SeriesLimits::hosts`]
     Hosts,
     /// Not a limit: samples of the series lie in gaps of downsampled data. Its other samples are stored.
@@ -81,6 +84,8 @@ pub(crate) struct SeriesQuota<'index, 'batch> {
     /// The tenant's series, with those of this batch. They are counted for the first new series.
     all: Option<Usage>,
     by_metric: HashMap<&'batch str, Usage>,
+    groups: Option<(&'index UsageLabel, &'index UsageGroups)>,
+    by_group: HashMap<&'batch str, Usage>,
     /// New hosts of this batch.
     hosts: HashSet<String>,
     memory: MemoryQuota<'index, 'batch>,
@@ -94,6 +99,10 @@ struct Usage {
 }
 
 impl Usage {
+    fn of(series: &RoaringBitmap, backfill: &RoaringBitmap) -> Self {
+        Self { series: series.len(), backfilled: series.intersection_len(backfill) }
+    }
+
     /// The number that counts against a new series.
     fn against(self, is_backfill: bool) -> u64 {
         if is_backfill { self.series } else { self.series - self.backfilled }
@@ -112,7 +121,22 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
         backfill: &'index RoaringBitmap,
         memory: MemoryQuota<'index, 'batch>,
     ) -> Self {
-        Self { room, existing, backfill, all: None, by_metric: HashMap::new(), hosts: HashSet::new(), memory }
+        Self {
+            room,
+            existing,
+            backfill,
+            all: None,
+            by_metric: HashMap::new(),
+            groups: None,
+            by_group: HashMap::new(),
+            hosts: HashSet::new(),
+            memory,
+        }
+    }
+
+    /// Also applies the limits of the tenant's groups.
+    pub(crate) fn limit_groups(&mut self, label: &'index UsageLabel, groups: &'index UsageGroups) {
+        self.groups = Some((label, groups));
     }
 
     /// Admits a new series, or returns the limit that rejects it. `newest_ms` is the time of its latest sample.
@@ -123,13 +147,8 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
     ) -> Result<(), SeriesLimit> {
         let Self { room, existing, backfill, .. } = *self;
         let is_backfill = newest_ms.is_some_and(|newest_ms| !self.is_live(newest_ms));
-        let mut all = *self.all.get_or_insert_with(|| {
-            let usage = |own: &TenantIndex| Usage {
-                series: own.all().len(),
-                backfilled: own.all().intersection_len(backfill),
-            };
-            existing.map(usage).unwrap_or_default()
-        });
+        let of_tenant = || existing.map(|own| Usage::of(own.all(), backfill)).unwrap_or_default();
+        let mut all = *self.all.get_or_insert_with(of_tenant);
 
         // A client that is merely late adds few such series, and may use the reserve.
         let is_large_backfill = is_backfill && all.backfilled * RESERVE_SHARE > all.series;
@@ -156,6 +175,18 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
             self.by_metric.entry(metric).or_insert_with(|| existing.map(usage).unwrap_or_default());
         if of_metric.against(is_backfill) >= room.limits.per_metric {
             return Err(SeriesLimit::Metric);
+        }
+
+        if let Some((label, groups)) = self.groups {
+            let value = label.value_in(labels);
+            let of_group = self.by_group.entry(value).or_insert_with(|| {
+                let series = existing.and_then(|own| groups.series_of(&own.tenant, value));
+                series.map(|series| Usage::of(series, backfill)).unwrap_or_default()
+            });
+            if of_group.against(is_backfill) >= label.limit_of(value) {
+                return Err(SeriesLimit::Group);
+            }
+            of_group.add(is_backfill);
         }
 
         self.memory.add(labels);

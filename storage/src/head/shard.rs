@@ -16,6 +16,7 @@ mod insert;
 mod plan;
 mod saved;
 mod startup;
+mod usage;
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -42,6 +43,7 @@ use crate::head::samples::HeadSamples;
 use crate::head::series_buffer::SeriesBuffer;
 use crate::head::series_quota::SeriesLimit;
 use crate::head::table::{NewSeries, SeriesTables};
+use crate::head::usage_groups::UsageGroups;
 use crate::segments::keys::{Segment, SegmentKey, TierSegment, Tombstone, touching};
 use crate::segments::mask::remove_visible;
 
@@ -79,8 +81,9 @@ pub(crate) struct Head {
     /// Ordinals below this one are never assigned again, regardless of the WAL's content.
     reserved: u32,
     activity: Activity,
-    /// The series in memory that have only old samples (`series_quota.rs`).
+    /// The series in memory that have only old samples (`series_quota.rs`), or that an ingest rule has ended.
     backfill: RoaringBitmap,
+    groups: UsageGroups,
     /// Series that were evicted since the last successful flush.
     evicted: RoaringBitmap,
     /// The ordinal of the next series.
@@ -177,14 +180,15 @@ impl Shard {
     ) -> usize {
         let before = head.next_ordinal;
         let mut index = self.index.write();
-        let tenant = index.tenant_position(tenant);
+        let position = index.tenant_position(tenant);
         let numbered = series.into_iter().map(|(fingerprint, labels)| {
             let ordinal = head.next_ordinal;
             head.next_ordinal = ordinal.checked_add(1).expect("ordinals were checked when they were given");
-            head.series_refs.insert(fingerprint.0, SeriesRef { ordinal, tenant });
+            head.series_refs.insert(fingerprint.0, SeriesRef { ordinal, tenant: position });
+            head.groups.add(tenant, ordinal, labels);
             NewSeries { ordinal, fingerprint, labels, is_backfilled: head.backfill.contains(ordinal) }
         });
-        index.add(tenant, numbered);
+        index.add(position, numbered);
         (head.next_ordinal - before) as usize
     }
 
@@ -473,6 +477,7 @@ impl Head {
             self.series_refs.retain(|known| !gone.contains(known.ordinal));
         }
         self.backfill -= &gone;
+        self.groups.remove(&gone);
         self.flushed.evict(&gone);
         self.evicted |= gone;
     }

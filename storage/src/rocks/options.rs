@@ -7,7 +7,7 @@ use rocksdb::{
     BlockBasedOptions, Cache, DBCompactionStyle, DBCompressionType, DBRecoveryMode, Options, ReadOptions,
 };
 
-use super::info_log;
+use super::{info_log, purge};
 
 pub(super) fn database_options(open_files_max: i32) -> Options {
     let mut db = Options::default();
@@ -21,6 +21,7 @@ pub(super) fn database_options(open_files_max: i32) -> Options {
     db.set_max_open_files(open_files_max);
     db.set_max_background_jobs(2);
     db.set_max_total_wal_size(64 << 20);
+    db.set_max_manifest_file_size(purge::MANIFEST_BYTES_MAX);
     db.set_info_logger(info_log::logger());
     db.set_keep_log_file_num(1);
     db.set_stats_dump_period_sec(0);

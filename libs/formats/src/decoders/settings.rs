@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use saturn_model::METRIC_NAME;
+use saturn_model::{METRIC_NAME, MetricAliases};
 use serde::{Deserialize, Deserializer};
 use smart_default::SmartDefault;
 
@@ -46,6 +46,8 @@ const RESERVED_LABELS: [&str; 4] = ["instance", "job", "le", "quantile"];
 pub struct IngestSettings {
     /// Relabel rules that change or drop series.
     pub metric_relabel_configs: Vec<RelabelRule>,
+    /// The metrics that were renamed.
+    pub metric_aliases: MetricAliases,
     /// Deduplication of HA pairs.
     pub ha_pairs: HaPairs,
     /// Whether a counter that has just started gets a sample 0 at its start time.

@@ -18,6 +18,14 @@ pub const RETENTION_30M: &str = Tier::THIRTY_MINUTES.setting();
 pub const RETENTION_6H: &str = Tier::SIX_HOURS.setting();
 /// Name of the setting that says whether downsampled data has quantile sketches.
 pub const QUANTILE_SKETCHES: &str = "quantile_sketches";
+/// Name of the setting for how long the archive keeps a tenant's samples.
+pub const ARCHIVE_RETENTION: &str = "archive_retention";
+/// Name of the setting for the label that divides a tenant's usage into groups, such as teams.
+pub const USAGE_LABEL: &str = "usage_label";
+/// Name of the setting for the series limit of each of those groups.
+pub const SERIES_PER_GROUP_MAX: &str = "series_per_group_max";
+/// The value of a [`SettingUnit::Label`] setting that has no label.
+pub const NO_LABEL: &str = "none";
 /// Name of the setting that says when a replica acknowledges a write.
 pub const DURABILITY: &str = "durability";
 /// Name of the setting for the number of shards.
@@ -54,6 +62,8 @@ pub enum SettingUnit {
     Boolean,
     /// 0: the names of Prometheus; 1: those of VictoriaMetrics.
     Naming,
+    /// 0: no label. 1: the label that the stored name has in braces, as in `usage_label{team}`.
+    Label,
 }
 
 /// The definition of a setting of tenants or API keys.
@@ -96,6 +106,14 @@ const OTHER_SETTINGS: &[TenantSetting] = &[
     tier_retention(Tier::ONE_HOUR, "Retention of the 1h downsampling tier. 0s: disabled."),
     tier_retention(Tier::SIX_HOURS, "Retention of the 6h downsampling tier. Never shorter than retention."),
     tier_retention(Tier::ONE_DAY, "Retention of the 1d downsampling tier. 0s: disabled."),
+    TenantSetting {
+        name: ARCHIVE_RETENTION,
+        unit: SettingUnit::Retention,
+        min: 2 * 3_600_000,
+        max: 876_000 * 3_600_000,
+        help: "Retention of a tenant's samples in the archive, within --archive.retention. Never shorter than any tier. \
+               A tenant with its own retention defaults to its longest tier.",
+    },
     TenantSetting {
         name: QUANTILE_SKETCHES,
         unit: SettingUnit::Boolean,
@@ -146,6 +164,13 @@ const OTHER_SETTINGS: &[TenantSetting] = &[
         min: 0,
         max: 365 * DAY_MS,
         help: "How often all samples of a replicated tenant are compared with those in its other region. 0s: only on command.",
+    },
+    TenantSetting {
+        name: USAGE_LABEL,
+        unit: SettingUnit::Label,
+        min: 0,
+        max: 1,
+        help: "The label by which usage is reported and series_per_group_max applies, such as team.",
     },
     TenantSetting {
         name: DELAY_WRITES,
@@ -221,11 +246,18 @@ impl SettingUnit {
             (Self::Durability, "interval") | (Self::Boolean, "yes") | (Self::Naming, "victoriametrics") => {
                 Ok(1)
             }
+            (Self::Label, NO_LABEL) => Ok(0),
+            (Self::Label, _) => is_label_name(text).then_some(1).ok_or("a label name such as team, or none"),
             (Self::Durability, _) => Err("fsync or interval"),
             (Self::Boolean, _) => Err("yes or no"),
             (Self::Naming, _) => Err("prometheus or victoriametrics"),
         }
     }
+}
+
+fn is_label_name(text: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_alphanumeric() || "_.-/:".contains(letter);
+    (1..=128).contains(&text.len()) && text.chars().all(is_allowed)
 }
 
 impl TenantSetting {
@@ -268,6 +300,8 @@ impl TenantSetting {
             (SettingUnit::Durability, _) => "interval".to_owned(),
             (SettingUnit::Naming, 0) => "prometheus".to_owned(),
             (SettingUnit::Naming, _) => "victoriametrics".to_owned(),
+            (SettingUnit::Label, 0) => NO_LABEL.to_owned(),
+            (SettingUnit::Label, _) => "a label name".to_owned(),
             (SettingUnit::Boolean, _) => if value == 0 { "no" } else { "yes" }.to_owned(),
             (SettingUnit::Count | SettingUnit::Bytes, UNLIMITED) => "unlimited".to_owned(),
             (SettingUnit::Count | SettingUnit::Bytes, _) => value.to_string(),
@@ -282,6 +316,7 @@ impl TenantSetting {
             None if self.name == RETENTION => 30 * DAY_MS,
             None if self.name == RETENTION_30M => 90 * DAY_MS,
             None if self.name == RETENTION_6H => 730 * DAY_MS,
+            None if self.name == ARCHIVE_RETENTION => FOREVER,
             None if self.name == DELAY_WRITES => 1,
             None if self.name == STANDBY_VERIFY_INTERVAL => 7 * DAY_MS,
             None => 0,
@@ -298,7 +333,8 @@ pub fn tier_of(setting: &str) -> Option<Tier> {
 /// Returns `None` for other settings.
 pub fn split_selector(name: &str) -> Option<(&str, &str)> {
     let (setting, selector) = name.split_at(name.find('{')?);
-    let takes_selector = [RETENTION, QUANTILE_SKETCHES].contains(&setting) || tier_of(setting).is_some();
+    let takes_selector = [RETENTION, QUANTILE_SKETCHES, SERIES_PER_GROUP_MAX, USAGE_LABEL].contains(&setting)
+        || tier_of(setting).is_some();
     takes_selector.then_some((setting, selector))
 }
 

@@ -31,7 +31,9 @@ fn row_of_tenants(setting: &TenantSetting) -> String {
             _ => setting.format_value(value),
         });
     let values = match setting.unit {
-        SettingUnit::Boolean | SettingUnit::Durability | SettingUnit::Naming => format!("{min} or {max}"),
+        SettingUnit::Boolean | SettingUnit::Durability | SettingUnit::Naming | SettingUnit::Label => {
+            format!("{min} or {max}")
+        }
         _ => format!("{min} to {max}"),
     };
     format!("| `{}` | {default} | {values} | {} |\n", TenantSetting::shown_name(setting.name), setting.help)

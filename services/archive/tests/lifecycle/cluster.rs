@@ -336,6 +336,7 @@ impl Cluster {
             now_ms: retention_ms + jump_ms,
             retention_ms,
             parquet_tenants: [].into(),
+            tenant_retentions: [].into(),
             settings: None,
             accepts_loss,
             includes_open_windows: false,

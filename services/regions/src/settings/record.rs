@@ -68,6 +68,10 @@ impl Replicator {
                 configs.value(Some(tenant), setting).to_string(),
             );
         }
+        // The label has no number, so an inherited one is passed on as the tenant's own.
+        if let Some(label) = configs.usage_label(Some(tenant)) {
+            documents.insert(format!("{LIMITS}{}", TenantConfigs::usage_label_name(label)), "1".to_owned());
+        }
         documents.insert(EFFECTIVE_INGEST.to_owned(), effective_ingest(&configs, tenant)?);
         for rule in configs.blocked_queries(Some(tenant)) {
             documents.insert(format!("blocked/{}", rule.pattern), json!(rule).to_string());

@@ -16,6 +16,7 @@ use crate::head::lateness::Lateness;
 use crate::head::memory_quota::MemoryQuota;
 use crate::head::recent_writes::BatchSums;
 use crate::head::series_quota::{SeriesQuota, SeriesRoom, UnstoredSeries};
+use crate::head::usage_groups::UsageLabel;
 use crate::wal::{AppendPlan, Wal};
 
 /// A validated batch, and the locked head of its shard. A shared batch must have no labels or exemplars.
@@ -27,10 +28,12 @@ pub(crate) struct LockedBatch<'a> {
 
 /// The conditions that the batches of a pass share.
 #[derive(Clone, Copy)]
-pub(crate) struct AppendRules {
+pub(crate) struct AppendRules<'a> {
     pub(crate) limits: AuxiliaryLimits,
     /// Each batch may use all of it, so only one may have labels.
     pub(crate) room: SeriesRoom,
+    /// That of the batches' tenant.
+    pub(crate) usage_label: Option<&'a UsageLabel>,
     pub(crate) lateness: Option<Lateness>,
     /// Whether the format of the data directory allows runs in the WAL.
     pub(crate) logs_runs: bool,
@@ -63,9 +66,9 @@ impl Shard {
 
 /// Enqueues the WAL records of the batches and inserts their samples. After an error, none of them is stored.
 pub(crate) fn append_all(
-    batches: Vec<LockedBatch<'_>>,
+    mut batches: Vec<LockedBatch<'_>>,
     wal: &Wal,
-    rules: AppendRules,
+    rules: AppendRules<'_>,
 ) -> Result<Vec<ShardAppendResult>, StorageError> {
     // The first series of a batch is found by its hash, and the others mostly follow it.
     let first_ordinals = batches.iter().filter_map(|locked| {
@@ -75,7 +78,8 @@ pub(crate) fn append_all(
 
     let mut planned = Vec::with_capacity(batches.len());
     let mut records = Vec::with_capacity(batches.len());
-    for locked in &batches {
+    for locked in &mut batches {
+        locked.shard.follow_usage_label(&mut locked.head, &locked.batch.tenant, rules.usage_label);
         let one = locked.plan(rules)?;
         if !one.plan.is_empty() {
             records.push(one.plan.encode().ok_or_else(|| StorageError::Invalid {
@@ -93,12 +97,15 @@ pub(crate) fn append_all(
 }
 
 impl<'a> LockedBatch<'a> {
-    fn plan(&self, rules: AppendRules) -> Result<PlannedBatch<'a>, StorageError> {
+    fn plan(&self, rules: AppendRules<'_>) -> Result<PlannedBatch<'a>, StorageError> {
         let index = self.shard.index.read();
         let ShardBatch { tenant, labels, .. } = self.batch;
         let table = if labels.is_empty() { None } else { index.table_of(tenant) };
         let memory = MemoryQuota::new(rules.room.node, rules.room.memory, table.as_deref(), labels);
         let mut quota = SeriesQuota::new(rules.room, index.tenant(tenant), &self.head.backfill, memory);
+        if let Some(label) = rules.usage_label {
+            quota.limit_groups(label, &self.head.groups);
+        }
         let (mut plan, unstored, sums) = self.head.plan(self.batch, &index, &mut quota)?;
         drop(index);
 
@@ -139,7 +146,7 @@ impl<'a> LockedBatch<'a> {
         plan.metadata.extend(new);
     }
 
-    fn insert(self, planned: PlannedBatch<'a>, rules: AppendRules) -> ShardAppendResult {
+    fn insert(self, planned: PlannedBatch<'a>, rules: AppendRules<'_>) -> ShardAppendResult {
         let Self { shard, mut head, batch } = self;
         let PlannedBatch { mut plan, unstored: UnstoredSeries { unknown, rejected }, sums } = planned;
         // Exemplars or metadata that are already in memory may not be durable in the WAL yet.

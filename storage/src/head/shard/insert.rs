@@ -31,6 +31,7 @@ impl Head {
                 .and_then(|lateness| lateness.of(&timestamps, self.newest_histogram_ms(ordinal, plan)));
             let conflicts = self.histograms.conflicts(ordinal, &timestamps, &values);
             let new = self.histograms.append(ordinal, &timestamps, &values);
+            self.groups.count(ordinal, new);
 
             appended.new_samples += new;
             appended.duplicates += timestamps.len() - new;
@@ -57,6 +58,7 @@ impl Head {
                 lateness.and_then(|lateness| lateness.of(timestamps, self.newest_float_ms(*ordinal, plan)));
             let run = runs.next_if(|(at, _)| *at == position).map(|(_, run)| run);
             let new = self.samples.append_ordered(*ordinal, (timestamps, values), run, &mut unordered);
+            self.groups.count(*ordinal, new);
 
             appended.new_samples += new;
             appended.duplicates += range.len() - new;
@@ -66,7 +68,8 @@ impl Head {
         }
 
         let mut changed = RoaringBitmap::new();
-        let new = self.samples.insert_unordered(unordered, |ordinal, conflicts| {
+        let new = self.samples.insert_unordered(unordered, |ordinal, new, conflicts| {
+            self.groups.count(ordinal, new);
             changed.insert(ordinal);
             appended.conflicts.extend((conflicts.count > 0).then_some((ordinal, conflicts)));
         });

@@ -69,7 +69,7 @@ impl Shard {
             appended.new_samples +=
                 head.samples.append_ordered(ordinal, (timestamps, values), None, &mut unordered);
         }
-        appended.new_samples += head.samples.insert_unordered(unordered, |_, _| {});
+        appended.new_samples += head.samples.insert_unordered(unordered, |_, _, _| {});
         appended.grown = to_i64(appended.new_samples);
         let mut at = 0;
         let ranges = Vec::from_iter(record.histogram_series.iter().map(|(ordinal, count)| {

@@ -1,0 +1,134 @@
+//! Removes the samples that are beyond their tenant's retention in the archive, by a deletion that only the archive makes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use anyhow::Result;
+use saturn_model::{Selection, TenantId, TimestampMs};
+use saturn_ring::{ArchiveDeletion, ArchiveIndex, DELETION_MARGIN_MS};
+use serde::{Deserialize, Serialize};
+
+use crate::index::{DAY_MS, StoreWrite, changed_write, deletion_write, sample_objects};
+use crate::upload::{Archiver, ShardGroup};
+
+const PROGRESS: &str = "archive/expired";
+
+/// How long the archive keeps the samples of one tenant.
+#[derive(Clone, Copy, Debug)]
+pub struct TenantRetention {
+    /// The period in milliseconds.
+    pub period_ms: u64,
+    /// Whether the operator has set it. Otherwise it spares the days that releases up to 0.4.0 have archived for good.
+    pub is_explicit: bool,
+}
+
+/// The value of [`PROGRESS`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Progress {
+    /// The end of the last object of those releases.
+    upgraded_ms: i64,
+    /// The times whose samples have a deletion.
+    expired: BTreeMap<TenantId, Range<i64>>,
+}
+
+impl Progress {
+    fn new(index: &ArchiveIndex) -> Self {
+        let earlier = sample_objects(index).filter(|(_, object)| {
+            object.sample_times.is_none() && object.downsampled_series.is_none_or(|count| count == 0)
+        });
+        Self {
+            upgraded_ms: earlier.map(|(span, _)| span.end.0).max().unwrap_or(i64::MIN),
+            expired: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the samples that have expired since the last call.
+    fn advance(&mut self, retentions: &BTreeMap<TenantId, TenantRetention>, now_ms: i64) -> Vec<Selection> {
+        let before = std::mem::take(&mut self.expired);
+        let mut selections = Vec::new();
+        for (tenant, retention) in retentions {
+            // The nodes have dropped these days, so they do not upload them again.
+            let kept_ms = retention.period_ms.saturating_add(DELETION_MARGIN_MS);
+            let end = now_ms.saturating_sub_unsigned(kept_ms).div_euclid(DAY_MS).saturating_mul(DAY_MS);
+            let start = if retention.is_explicit { i64::MIN } else { self.upgraded_ms };
+            let done = before
+                .get(tenant)
+                .filter(|done| done.start <= start)
+                .map_or(start, |done| done.end.max(start));
+
+            self.expired.insert(tenant.clone(), start..end);
+            selections.extend((done < end).then(|| Selection {
+                start: TimestampMs(done),
+                end: TimestampMs(end - 1),
+                ..Selection::whole_tenant(tenant.clone())
+            }));
+        }
+        selections
+    }
+}
+
+impl<G: ShardGroup> Archiver<'_, G> {
+    /// Records a deletion of the samples that have newly expired. The round then rewrites their objects.
+    pub(crate) async fn expire_tenants(&mut self) -> Result<()> {
+        let stored = self
+            .group
+            .entries(PROGRESS)?
+            .pop()
+            .map(|(_, value)| serde_json::from_slice(&value))
+            .transpose()?;
+        let before = stored.unwrap_or_else(|| Progress::new(&self.index));
+        let mut progress = before.clone();
+        let selections = progress.advance(&self.round.tenant_retentions, self.round.retention_ms);
+        if progress == before {
+            return Ok(());
+        }
+
+        let mut affected = BTreeSet::new();
+        for (span, object) in Vec::from_iter(sample_objects(&self.index)) {
+            let overlapping = selections
+                .iter()
+                .filter(|selection| selection.start < span.end && span.start <= selection.end);
+            let overlapping = Vec::from_iter(overlapping.cloned());
+            if !overlapping.is_empty() && self.may_contain(object, overlapping).await? {
+                affected.insert(object.revision);
+            }
+        }
+
+        let mut index = self.index.clone();
+        let mut writes =
+            vec![StoreWrite { key: PROGRESS.into(), value: Some(serde_json::to_vec(&progress)?) }];
+        if !affected.is_empty() {
+            index.changed = index.revision() + 1;
+            let key = format!("expired-{}", index.changed);
+            let deletion =
+                ArchiveDeletion { selections, objects: Some(affected), ..ArchiveDeletion::default() };
+            writes.extend([deletion_write(&key, Some(&deletion)), changed_write(index.changed)]);
+            index.deletions.insert(key, deletion);
+        }
+        self.write(writes, index).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_day_expires_once_and_earlier_releases_keep_theirs() {
+        let shop = TenantId::new("shop").expect("valid");
+        let mut progress = Progress { upgraded_ms: 50 * DAY_MS, expired: BTreeMap::new() };
+        let mut days = |period_days: u64, is_explicit, today: i64| {
+            let retention = TenantRetention { period_ms: period_days * DAY_MS.unsigned_abs(), is_explicit };
+            let expired = progress.advance(&[(shop.clone(), retention)].into(), today * DAY_MS + 5).pop()?;
+            Some((expired.start.0 / DAY_MS).max(0)..(expired.end.0 + 1) / DAY_MS)
+        };
+
+        assert_eq!(days(30, false, 80), None);
+        assert_eq!(days(30, false, 100), Some(50..68));
+        assert_eq!(days(30, false, 100), None);
+        assert_eq!(days(30, false, 101), Some(68..69));
+        assert_eq!(days(40, false, 101), None);
+        assert_eq!(days(40, false, 102), Some(59..60));
+        assert_eq!(days(40, true, 102), Some(0..60));
+    }
+}
