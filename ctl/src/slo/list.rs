@@ -25,6 +25,7 @@ static NO_SERIES: SeriesStatus = SeriesStatus {
     labels: BTreeMap::new(),
     attainment: None,
     budget_remaining: None,
+    coverage: None,
     burn_rate: None,
 };
 
@@ -59,6 +60,7 @@ struct SeriesStatus {
     labels: BTreeMap<String, String>,
     attainment: Option<f64>,
     budget_remaining: Option<f64>,
+    coverage: Option<f64>,
     burn_rate: Option<f64>,
 }
 
@@ -86,6 +88,11 @@ impl Row<'_> {
         ]
     }
 
+    fn cells_with_coverage(&self) -> Vec<String> {
+        let coverage = number(self.series.coverage, |ratio| format!("{:.1}%", ratio * 100.0));
+        self.cells().into_iter().chain([coverage]).collect()
+    }
+
     fn cells_with_state(&self) -> Vec<String> {
         let Self { slo, series } = self;
         let [name, objective, attainment, budget] = self.cells();
@@ -104,6 +111,7 @@ impl Row<'_> {
                 Some((slo.objective * 1e10).round() / 1e10),
                 series.attainment,
                 series.budget_remaining,
+                series.coverage,
             ],
         }
     }
@@ -144,8 +152,8 @@ fn problems(slos: &[SloStatus]) -> String {
 
 fn describe(slos: &[SloStatus], is_month: bool) -> String {
     let table = if is_month {
-        let header = ["SLO", "OBJECTIVE", "ATTAINMENT", "BUDGET LEFT"];
-        format_table(&header, &Vec::from_iter(rows(slos).map(|row| row.cells().into())))
+        let header = ["SLO", "OBJECTIVE", "ATTAINMENT", "BUDGET LEFT", "HOURS WITH DATA"];
+        format_table(&header, &Vec::from_iter(rows(slos).map(|row| row.cells_with_coverage())))
     } else {
         let header = ["SLO", "OBJECTIVE", "PERIOD", "ATTAINMENT", "BUDGET LEFT", "BURN RATE (1H)", "STATE"];
         format_table(&header, &Vec::from_iter(rows(slos).map(|row| row.cells_with_state())))
@@ -165,7 +173,7 @@ pub(super) async fn run(api: &ApiClient, args: &ListArgs, output: Output) -> any
     }
 
     if output == Output::Csv {
-        let header = ["service", "slo", "labels", "objective", "attainment", "budget_left"];
+        let header = ["service", "slo", "labels", "objective", "attainment", "budget_left", "coverage"];
         csv::print(&header, rows(&slos).map(Row::csv))?;
         print_stderr(&problems(&slos));
     } else {

@@ -96,6 +96,7 @@ enum SloState {
 struct Measured {
     period: BTreeMap<LabelMap, f64>,
     recent: BTreeMap<LabelMap, f64>,
+    coverage: BTreeMap<LabelMap, f64>,
     has_no_data: bool,
     is_invalid: bool,
 }
@@ -107,6 +108,9 @@ struct SeriesStatus {
     labels: LabelMap,
     attainment: f64,
     budget_remaining: f64,
+    /// With `since`, the fraction of the period's hours for which the SLI has data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    coverage: Option<f64>,
     /// `None` without events in the window.
     burn_rate: Option<f64>,
     /// The values of `sloth_severity` of its own firing alerts.
@@ -197,6 +201,7 @@ impl Alerting {
         reader: (&TenantId, &Caller),
         measurement: &Measurement<'_>,
         period_ms: &Range<i64>,
+        with_coverage: bool,
     ) -> Result<Measured, String> {
         let values = async |text: String| self.slo_values(reader, &text, TimestampMs(period_ms.end)).await;
         let (period, recent, absent, invalid) = tokio::try_join!(
@@ -205,7 +210,18 @@ impl Alerting {
             values(measurement.no_data_query()),
             values(measurement.invalid_data_query()),
         )?;
-        Ok(Measured { period, recent, has_no_data: !absent.is_empty(), is_invalid: !invalid.is_empty() })
+        let coverage = if with_coverage {
+            values(measurement.coverage_query(period_ms.end - period_ms.start)).await?
+        } else {
+            BTreeMap::new()
+        };
+        Ok(Measured {
+            period,
+            recent,
+            coverage,
+            has_no_data: !absent.is_empty(),
+            is_invalid: !invalid.is_empty(),
+        })
     }
 
     /// The measurement for a period that begins at a time. The history reaches back only one period from when the SLO was stored.
@@ -252,9 +268,9 @@ impl Alerting {
         };
         let history = report.and_then(|report| report.history.as_ref());
         let is_partial = time.is_none() && history.is_some_and(|left| left.start < left.end);
-        let measured = self.measure_slo(reader, &measurement, &period_ms).await;
+        let measured = self.measure_slo(reader, &measurement, &period_ms, start.is_some()).await;
         let query_error = measured.as_ref().err().cloned();
-        let Measured { period, recent, has_no_data, is_invalid } = measured.unwrap_or_default();
+        let Measured { period, recent, coverage, has_no_data, is_invalid } = measured.unwrap_or_default();
 
         let rules = report.map_or(&[][..], |report| &report.state.rules);
         let alerts =
@@ -274,6 +290,7 @@ impl Alerting {
                 labels: labels.clone(),
                 attainment: 1.0 - ratio.max(floor),
                 budget_remaining: 1.0 - ratio.max(floor) / slo.error_budget(),
+                coverage: start.map(|_| coverage.get(labels).copied().unwrap_or(0.0)),
                 burn_rate: recent.get(labels).map(|ratio| ratio.max(floor) / slo.error_budget()),
                 firing: severities(own.chain(&of_all).copied()),
             }

@@ -14,6 +14,7 @@ pub(super) const GOOD: &str = "slo:sli_good:present";
 /// A hash of the SLI on the recorded events. A changed SLI gets new series, and with them a new history.
 pub const SLI_LABEL: &str = "sloth_sli";
 
+const HOUR_MS: i64 = 3_600_000;
 /// An SLI has no data after this time without a result. It covers two of the longest intervals.
 const NO_DATA_WINDOW: &str = "10m";
 /// The window in which the values of an SLI are checked.
@@ -150,6 +151,14 @@ impl Measurement<'_> {
             Some(condition) => format!("({ratio} and {condition})"),
             None => ratio,
         }
+    }
+
+    /// The query for the fraction of the hours in a period for which the SLI has a result, with or without events.
+    pub fn coverage_query(&self, period_ms: i64) -> String {
+        let step_ms = period_ms.min(HOUR_MS);
+        let (period, step) = (format_duration(period_ms), format_duration(step_ms));
+        let result = self.events_in(&step).map_or_else(|| self.unchecked_ratio(&step), |[_, total]| total);
+        format!("clamp_max(count_over_time(({result})[{period}:{step}]) / {}, 1)", period_ms / step_ms)
     }
 
     /// The range of the period. For a calendar, it is a placeholder.
