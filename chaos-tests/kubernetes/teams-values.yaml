@@ -4,3 +4,4 @@ monitoring:
   trustedNamespaces: [metrics]
   monitors: {probes: true, scrapeConfigs: true}
   dashboards: {enabled: true}
+  alertmanagerConfigs: {enabled: true}

@@ -36,7 +36,19 @@ spec:
 apiVersion: monitoring.coreos.com/v1alpha1
 kind: AlertmanagerConfig
 metadata: {name: till, namespace: shop}
-spec: {}
+spec:
+  route: {receiver: team}
+  receivers: [{name: team, webhookConfigs: [{urlSecret: {name: till, key: url}}]}]
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: till, namespace: shop}
+stringData: {url: "https://hooks.example.com/till"}
+---
+apiVersion: monitoring.coreos.com/v1alpha1
+kind: AlertmanagerConfig
+metadata: {name: broken, namespace: shop}
+spec: {route: {receiver: missing}}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

@@ -40,7 +40,7 @@ pub use metadata::raft::region_codec::{replication_from_message, replication_mes
 pub use metadata::raft::{Leadership, Rejection, StoreEntry};
 pub use metadata::tenant_sync::{SettingParsers, TenantFlag, per_shard_limit};
 pub use node_state::{Lifecycle, NodeContext, NodeState, NotReady, Serving};
-pub use operator::api_keys::{IssuedKey, is_api_key};
+pub use operator::api_keys::{DeclaredKey, IssuedKey, is_api_key};
 pub use operator::backup::ClusterSettings;
 pub use operator::credentials::PeerHandshakes;
 pub use operator::erasure::ShardPosition;

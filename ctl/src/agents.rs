@@ -17,6 +17,8 @@ use crate::terminal::output::{self, Output};
 use crate::terminal::table::{format_table, pluralize};
 use crate::{read, time};
 
+pub(crate) const PATH: &str = "/api/v1/agents";
+
 #[derive(Args)]
 pub(crate) struct AgentsArgs {
     /// Tenant to use. Defaults to the node's default tenant.
@@ -132,6 +134,10 @@ fn path(kind: &str, name: &str, parameters: &[(&str, String)]) -> String {
     format!("{}?{}", url.path(), url.query().unwrap_or_default())
 }
 
+pub(crate) fn config_path(name: &str, parameters: &[(&str, String)]) -> String {
+    path("configs", name, parameters)
+}
+
 fn pairs(pairs: &BTreeMap<String, String>) -> String {
     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
 }
@@ -230,10 +236,10 @@ async fn fetch(
     let mut parameters = args.filter.with(more);
     parameters.extend(args.search.clone().map(|text| ("search", text)));
 
-    let mut first: Page = api.report_with("/api/v1/agents", tenant, &parameters).await?;
+    let mut first: Page = api.report_with(PATH, tenant, &parameters).await?;
     while let Some(cursor) = first.next.take().filter(|_| args.all) {
         let parameters = [&parameters[..], &[("after", cursor)]].concat();
-        let page: Page = api.report_with("/api/v1/agents", tenant, &parameters).await?;
+        let page: Page = api.report_with(PATH, tenant, &parameters).await?;
         first.report.agents.extend(page.report.agents);
         first.next = page.next;
     }
@@ -249,9 +255,7 @@ pub(crate) async fn retire(api: &ApiClient, tenant: Option<&str>, name: &str) ->
 pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> anyhow::Result<Exit> {
     let tenant = args.tenant.as_deref();
     let report = async |parameters: &[_]| {
-        anyhow::Ok(serde_json::from_value::<FleetReport>(
-            api.get("/api/v1/agents", tenant, parameters).await?.data,
-        )?)
+        anyhow::Ok(serde_json::from_value::<FleetReport>(api.get(PATH, tenant, parameters).await?.data)?)
     };
     let send = async |method, path: String, body| {
         anyhow::Ok(serde_json::from_str::<Value>(&api.request_plain((method, &path), tenant, body).await?)?)
@@ -283,7 +287,7 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
         }
         AgentsCommand::Config(ConfigCommand::Get { name }) => {
             output::print_file(
-                send(Method::GET, path("configs", name, &[]), String::new()).await?["data"]["text"]
+                send(Method::GET, config_path(name, &[]), String::new()).await?["data"]["text"]
                     .as_str()
                     .unwrap_or_default(),
             )?;
@@ -292,7 +296,7 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
             let text = read(file)?;
             let stored = send(
                 Method::POST,
-                path("configs", name, &filter.with(&[("step", step), ("at_once", &at_once.to_string())])),
+                config_path(name, &filter.with(&[("step", step), ("at_once", &at_once.to_string())])),
                 text,
             )
             .await?;
@@ -302,7 +306,7 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
             ));
         }
         AgentsCommand::Config(ConfigCommand::Delete { name }) => {
-            send(Method::DELETE, path("configs", name, &[]), String::new()).await?;
+            send(Method::DELETE, config_path(name, &[]), String::new()).await?;
             output::print_stderr(&format!("deleted {name}\n"));
         }
     }

@@ -18,6 +18,7 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use saturn_ruler::rules::{RuleGroup, parse_group};
 
+use crate::alerting::alerts::secret_files::MissingSecrets;
 use crate::alerting::rules::{options::GroupOptions, other_writers};
 use crate::api::{ApiClient, TenantArg};
 use crate::documents::{self, InputFile};
@@ -154,6 +155,7 @@ pub(crate) async fn run(
         skips_unreadable: args.skip_unreadable,
         accepts_pyrra: args.pyrra,
         groups: Some(&args.groups),
+        missing_secrets: if args.check || args.dry_run { MissingSecrets::Skip } else { MissingSecrets::Fail },
     };
     let mut declared = Declared::read_with(&input, options)?;
     declared.skipped.iter().for_each(|what| print_stderr(&format!("skipped {what}\n")));

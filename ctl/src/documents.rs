@@ -21,6 +21,8 @@ pub(crate) use unreadable::{DocumentKind, Unreadable};
 
 /// The extensions of the files that are read from a folder.
 const EXTENSIONS: [&str; 4] = ["yml", "yaml", "json", "rules"];
+/// The file with keys for all rule groups in its folder.
+pub(crate) const GROUP_DEFAULTS: &str = ".group-defaults.yml";
 const OTHER_EXTENSION: &str = "not a .yml, .yaml, .json or .rules file";
 pub(crate) const SKIPPED_VMRULE: &str = "a VMRule, which `rules` and `apply` read with --vmrules";
 pub(crate) const SKIPPED_PYRRA: &str = "an SLO of Pyrra, which `slo` and `apply` read with --pyrra";
@@ -194,7 +196,7 @@ fn read_folder(root: &Path, below: &Path, input: &mut Input) -> anyhow::Result<(
     // The versions of a mounted ConfigMap are read through the links beside them.
     names.retain(|name| !name.as_encoded_bytes().starts_with(b".."));
     names.sort();
-    for name in names {
+    for name in names.into_iter().filter(|name| name != GROUP_DEFAULTS) {
         let (path, below) = (folder.join(&name), below.join(&name));
         if name.as_encoded_bytes().starts_with(b".") {
             input.skipped.push(SkippedFile { path, reason: "hidden" });

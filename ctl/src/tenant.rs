@@ -183,11 +183,12 @@ impl QueryPattern {
         let mut form = vec![(if self.regex { "regex" } else { "query" }, self.pattern.clone())];
         form.extend(self.whose.tenant.iter().map(|tenant| ("tenant", tenant.clone())));
         form.extend(reason.map(|reason| ("reason", reason.clone())));
-        api.admin_post(&format!("/api/v1/admin/blocked_queries/{action}"), &form).await
+        api.admin_post(&format!("{BLOCKED_QUERIES}/{action}"), &form).await
     }
 }
 
-const TENANTS: &str = "/api/v1/admin/tenants";
+pub(crate) const TENANTS: &str = "/api/v1/admin/tenants";
+pub(crate) const BLOCKED_QUERIES: &str = "/api/v1/admin/blocked_queries";
 const INGEST: &str = "/api/v1/admin/ingest";
 
 /// Runs a command.
@@ -322,13 +323,17 @@ fn path_of(name: &str) -> Result<String, UsageError> {
     Ok(format!("{TENANTS}/{tenant}"))
 }
 
+pub(crate) fn rule_sources_path(tenant: &str) -> Result<String, UsageError> {
+    Ok(format!("{}/rule_sources", path_of(tenant)?))
+}
+
 async fn rule_sources(
     api: &ApiClient,
     name: &str,
     changes: &[(&str, String)],
     output: Output,
 ) -> anyhow::Result<Exit> {
-    let path = format!("{}/rule_sources", path_of(name)?);
+    let path = rule_sources_path(name)?;
     let sources: Vec<String> = if changes.is_empty() {
         api.admin_report(&path, &[]).await?
     } else {

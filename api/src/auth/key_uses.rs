@@ -132,7 +132,7 @@ impl KeyUses {
             ];
             for (is_previous_secret, expires_ms, used_ms) in secrets {
                 let (Some(expires_ms), Some(last_used_ms)) = (expires_ms, used_ms) else { continue };
-                let is_ending = is_previous_secret || expires_ms <= now_ms;
+                let is_ending = is_previous_secret || key.is_replaced() || expires_ms <= now_ms;
                 if now_ms - last_used_ms < if is_ending { STILL_IN_USE_MS } else { IN_USE_MS } {
                     let (id, name) = (id.clone(), key.name.clone());
                     found.push(KeyExpiryReport { id, name, is_previous_secret, expires_ms, last_used_ms });

@@ -33,6 +33,42 @@ pub struct IssuedKey {
     pub token: String,
 }
 
+/// A key whose secret the client has chosen.
+pub struct DeclaredKey {
+    /// Its description.
+    pub name: String,
+    /// Its scopes and tenants.
+    pub grant: Grant,
+    /// The hash of its secret.
+    pub digest: SecretDigest,
+    /// How long a previous secret stays valid.
+    pub overlap: Duration,
+    /// Its expiry time, or none. With `None`, an existing key keeps what it has.
+    pub expires_ms: Option<Option<i64>>,
+    /// Changes of the settings that it has.
+    pub settings: TenantChanges,
+}
+
+impl DeclaredKey {
+    fn into_key(self, stored: Option<&ApiKey>, now_ms: i64) -> ApiKey {
+        let Self { name, grant, digest, overlap, .. } = self;
+        let former = stored.and_then(|old| {
+            let until_ms = now_ms.saturating_add(whole_ms(overlap));
+            if old.digest == digest { old.former } else { Some((old.digest, until_ms)) }
+        });
+        // A replacement can be reverted within its overlap.
+        let own_expiry = stored.filter(|old| !old.is_replaced()).and_then(|old| old.expires_ms);
+
+        let mut settings = stored.map(|old| old.settings.clone()).unwrap_or_default();
+        settings.retain(|name, _| !self.settings.contains_key(name));
+        settings.extend(self.settings.into_iter().filter_map(|(name, value)| Some((name, value?))));
+
+        let created_ms = stored.map_or(now_ms, |old| old.created_ms);
+        let expires_ms = self.expires_ms.unwrap_or(own_expiry);
+        ApiKey { name, grant, created_ms, expires_ms, digest, former, settings }
+    }
+}
+
 /// Returns whether a string has the form of an API key.
 pub fn is_api_key(token: &str) -> bool {
     token.starts_with(PREFIX)
@@ -105,34 +141,38 @@ impl Cluster {
         Ok(new)
     }
 
-    /// Returns the key that has this name, grant and secret, or `None` if the key with this id already does. An
-    /// existing key keeps its expiry time and its settings.
+    /// Returns the key as it is declared, or `None` if the key with this id already is.
     ///
     /// # Errors
     ///
     /// If the secret was replaced or revoked, or if the cluster cannot have such a key now.
-    pub fn changed_key(
-        &self,
-        id: &str,
-        name: String,
-        grant: Grant,
-        digest: SecretDigest,
-    ) -> Result<Option<ApiKey>, ClusterError> {
-        self.check_grant(&grant)?;
+    pub fn changed_key(&self, id: &str, declared: DeclaredKey) -> Result<Option<ApiKey>, ClusterError> {
+        self.check_grant(&declared.grant)?;
+        validate_settings(&declared.settings, &KEY_SETTINGS)?;
         let placement = self.leader_client()?.placement.load();
-        let keys = &placement.keys;
-        if placement.tenants.revives_secret(keys.get(id), &digest) {
+        let (stored, now_ms) = (placement.keys.get(id), clock::unix_ms());
+        let is_over = |key: &ApiKey| key.is_replaced() && key.valid_digests(now_ms).next().is_none();
+        if placement.tenants.revives_secret(stored, &declared.digest) || stored.is_some_and(is_over) {
             return Err(ClusterError::Unsafe(KeyError::Retired(id.to_owned()).to_string()));
         }
 
-        let key = match keys.get(id) {
-            Some(old) => ApiKey { name, grant, digest, ..old.clone() },
-            None => {
-                let (created_ms, settings) = (clock::unix_ms(), BTreeMap::new());
-                ApiKey { name, grant, created_ms, expires_ms: None, digest, former: None, settings }
-            }
+        Ok(Some(declared.into_key(stored, now_ms)).filter(|key| stored != Some(key)))
+    }
+
+    /// Lets a key expire after `overlap`, because another key has taken its name.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such key, or if the cluster cannot commit the change now.
+    pub async fn replace_key(&self, id: &str, overlap: Duration) -> Result<Vec<NodeId>, ClusterError> {
+        self.ensure_key_exists(id)?;
+        let Some(mut key) = self.keys()?.get(id).filter(|key| !key.is_replaced()).cloned() else {
+            return Ok(Vec::new());
         };
-        Ok(Some(key).filter(|key| keys.get(id) != Some(key)))
+        let end_ms = clock::unix_ms().saturating_add(whole_ms(overlap));
+        key.expires_ms = Some(key.expires_ms.map_or(end_ms, |own_ms| own_ms.min(end_ms)));
+        key.name += ApiKey::REPLACED;
+        self.change_key(id, KeyChange::Create(key)).await
     }
 
     /// Stores the result of [`Self::changed_key`], or a key of another region.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use clap::Subcommand;
 use saturn_proto::report::{KeyReport, MemberReport, NewKeyReport, RevokedKeyReport, RingReport};
-use saturn_ring::AccessScope;
+use saturn_ring::{AccessScope, ApiKey};
 
 use super::key_hash::KeyHash;
 use crate::api::ApiClient;
@@ -68,7 +68,7 @@ Example:
         #[arg(value_name = "ID")]
         id: String,
         /// How long the old secret stays valid, so that clients can switch to the new one.
-        #[arg(long, value_name = "DURATION", default_value = "24h")]
+        #[arg(long, value_name = "DURATION", default_value = OVERLAP)]
         overlap: String,
     },
     /// Set the rate limits or the priority of a key.
@@ -108,6 +108,8 @@ Example:
 }
 
 pub(crate) const KEYS: &str = "/api/v1/admin/keys";
+/// How long a replaced secret stays valid by default.
+pub(crate) const OVERLAP: &str = "24h";
 /// A key that expires sooner than this gets a warning.
 pub(crate) const EXPIRY_WARNING_MS: i64 = 14 * 86_400_000;
 
@@ -234,7 +236,7 @@ async fn list(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
 
 fn expiry_warning(key: &KeyReport, now_ms: i64) -> Option<String> {
     let expires_ms = key.expires.as_ref()?.parse::<jiff::Timestamp>().ok()?.as_millisecond();
-    (expires_ms - now_ms < EXPIRY_WARNING_MS)
+    (expires_ms - now_ms < EXPIRY_WARNING_MS && !key.name.ends_with(ApiKey::REPLACED))
         .then(|| format!("warning: key {} ({}) {}\n", key.id, key.name, describe_expiry(expires_ms, now_ms)))
 }
 

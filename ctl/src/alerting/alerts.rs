@@ -3,7 +3,9 @@
 
 mod diff;
 pub(crate) mod files;
+pub(crate) mod fragments;
 pub(crate) mod live;
+pub(crate) mod secret_files;
 mod show;
 mod test;
 
@@ -19,6 +21,7 @@ use saturn_ruler::alertmanager::routing::RouteTree;
 use saturn_ruler::template::NotificationTemplates;
 use serde::Serialize;
 
+use self::secret_files::MissingSecrets;
 use crate::api::{ApiClient, parse_label};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_error};
@@ -99,7 +102,7 @@ pub(crate) async fn run(api: &ApiClient, command: &AlertsCommand, output: Output
 }
 
 fn check(files: &ConfigFiles, output: Output) -> anyhow::Result<Exit> {
-    let (config, bundle) = files.read()?;
+    let (config, bundle) = files.read(MissingSecrets::Skip)?;
     let templates = bundle.template_files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
     let templates = NotificationTemplates::new(templates).context("a template is invalid")?;
     let context = RenderContext {
@@ -109,9 +112,7 @@ fn check(files: &ConfigFiles, output: Output) -> anyhow::Result<Exit> {
         page_url: "",
         now: TimestampMs(now_ms()),
     };
-    let rejections = config.unsupported_features();
-    let errors = if rejections.is_empty() { template_errors(&config, context) } else { rejections };
-    let report = ConfigCheckReport { errors, warnings: warnings(&config) };
+    let report = ConfigCheckReport { errors: template_errors(&config, context), warnings: warnings(&config) };
     output.print(&report, |ConfigCheckReport { errors, warnings }| {
         let line = |kind: &str, text: &String| format!("{kind}: {text}\n");
         let errors = errors.iter().map(|text| line("error", text));
@@ -126,7 +127,7 @@ fn check(files: &ConfigFiles, output: Output) -> anyhow::Result<Exit> {
 }
 
 fn route(args: &RouteArgs, output: Output) -> anyhow::Result<Exit> {
-    let config = Arc::new(args.files.read()?.0);
+    let config = Arc::new(args.files.read(MissingSecrets::Skip)?.0);
     let labels: LabelSet = args.labels.iter().cloned().collect();
     let tree = RouteTree::new(&config);
     let receivers = tree.matching(&labels).into_iter().map(|route| route.receiver.clone()).collect();

@@ -74,7 +74,7 @@ pub(crate) struct RuleFiles {
 impl RuleFiles {
     fn load(&self) -> anyhow::Result<Vec<CheckedRuleFile>> {
         let mut files = load(&self.files, self.options.vmrules)?;
-        self.options.apply(&mut files);
+        files::apply_options(&mut files, &self.options);
         Ok(files)
     }
 }

@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail, ensure};
 use saturn_aggregation::read_aggregation_rules;
 use saturn_dashboards::LinkTemplates;
 use saturn_formats::yaml::{self, tree::Node};
-use saturn_model::TenantId;
+use saturn_model::{TenantId, TenantSelector};
 use saturn_ring::REPLICATION_FACTORS;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
@@ -17,9 +17,10 @@ use super::pruning::Mentions;
 use super::settings::{ClusterSettings, KeySettings, TenantSettings, check_setting};
 use super::tenant_folders;
 use crate::alerting::alerts::files::ConfigBundle;
+use crate::alerting::alerts::secret_files::{MissingSecrets, SecretFiles};
 use crate::alerting::rules::{self, files::CheckedRuleFile, options::GroupOptions};
 use crate::dashboard::files::DashboardFile;
-use crate::documents::{self, Content, Document, Input, InputFile, Unreadable};
+use crate::documents::{self, Content, Document, GROUP_DEFAULTS, Input, InputFile, Unreadable};
 use crate::slo;
 
 /// Stands for the tenant of the command until that is known. No tenant has this name.
@@ -57,6 +58,7 @@ pub(super) struct ReadOptions<'a> {
     pub(super) skips_unreadable: bool,
     pub(super) accepts_pyrra: bool,
     pub(super) groups: Option<&'a GroupOptions>,
+    pub(super) missing_secrets: MissingSecrets,
 }
 
 /// The documents of one tenant whose names depend on each other.
@@ -116,8 +118,9 @@ impl Declared {
         }
 
         for (tenant, mut files) in tenants {
+            errors.extend(rules::files::apply_folder_defaults(&mut files.rules).err());
             if let Some(groups) = options.groups {
-                groups.apply(&mut files.rules);
+                rules::files::apply_options(&mut files.rules, groups);
                 for (origin, _) in &files.slos {
                     errors.extend(groups.check_unused("SLOs").context(origin.clone()).err());
                 }
@@ -178,9 +181,22 @@ impl Declared {
                     &files.dashboards,
                 )?);
             }
-            Content::Slo(root) => files.slos.push((origin, root)),
+            Content::Slo(root) => {
+                ensure!(
+                    GroupOptions::of_folder(&file.path)?.is_none(),
+                    "{origin}: {GROUP_DEFAULTS} does not apply to SLOs: move them to another folder"
+                );
+                files.slos.push((origin, root));
+            }
             Content::Alertmanager(text, templates) => {
-                let (_, mut bundle) = ConfigBundle::new((&origin, &file.path), text.padded(), templates)?;
+                let (config, mut bundle) =
+                    ConfigBundle::new((&origin, &file.path), text.padded(), templates)?;
+                let secrets = SecretFiles {
+                    config_path: &file.path,
+                    tenant: (tenant != UNSET_TENANT).then_some(tenant),
+                    missing: options.missing_secrets,
+                };
+                secrets.inline(&config, &mut bundle.alertmanager_config).with_context(|| origin.clone())?;
                 self.templates.extend(bundle.template_files.keys().cloned());
                 // Its position in the file is no change.
                 bundle.alertmanager_config = bundle.alertmanager_config.trim_start_matches('\n').to_owned();
@@ -319,6 +335,30 @@ impl Declared {
             let text = documents::yaml::format(node, |_| false);
             self.insert(Object::Ingest(tenant.clone()), Declaration { origin: file.name(), text })?;
         }
+
+        let at = |keys: &[&str]| locate(root, &[&path[..], keys].concat());
+        let mut declare = |object, text| self.insert(object, Declaration { origin: file.name(), text });
+        for rule in own.blocked_queries {
+            let pattern = rule.pattern().with_context(|| at(&["blocked_queries"]).0)?;
+            declare(Object::BlockedQuery(tenant.clone(), pattern), rule.reason)?;
+        }
+        let Some(name) = &tenant else {
+            ensure!(
+                own.rule_sources.is_empty() && own.agent_configs.is_empty(),
+                "{}: only a tenant can have rule_sources and agent_configs",
+                at(&[]).0
+            );
+            return Ok(());
+        };
+        for source in own.rule_sources.iter().filter(|source| *source != name) {
+            TenantSelector::new(source).with_context(|| at(&["rule_sources"]).0)?;
+            declare(Object::RuleSource(name.clone(), source.clone()), source.clone())?;
+        }
+        for (config, settings) in own.agent_configs {
+            let (place, node) = at(&["agent_configs", &config, "config"]);
+            let rollout = settings.rollout(node.unwrap_or(root)).context(place)?;
+            declare(Object::AgentConfig(name.clone(), config), serde_json::to_string(&rollout)?)?;
+        }
         Ok(())
     }
 
@@ -377,7 +417,7 @@ pub(super) fn tenant_field(object: &mut Object) -> Option<&mut String> {
         | Object::Links(tenant)
         | Object::Slo(tenant, _)
         | Object::Dashboard(tenant, _) => Some(tenant),
-        Object::Setting(..) | Object::Ingest(_) | Object::Key(_) => None,
+        _ => None,
     }
 }
 
@@ -556,7 +596,9 @@ mod tests {
             "replication_factor: 1",
             "defaults: {settings: {retention: 3d}}",
             "defaults: {ingest: {ha_pairs: {enabled: no}}}",
+            "defaults: {blocked_queries: [{query: up, reason: r}]}",
             "tenants: {b: {settings: {retention: 3d}}}",
+            "tenants: {a: {rule_sources: [b]}}",
             "keys: {k: {file: k, scopes: [read], tenants: [a, b]}}",
             "keys: {k: {file: k, scopes: [admin], all_tenants: true}}",
         ] {
@@ -598,6 +640,11 @@ mod tests {
             ("keys: {a: {file: b, scopes: [wirte], tenants: [c]}}", "keys.a.scopes[0]"),
             ("keys: {a: {scopes: [write], tenants: [c]}}", "keys.a: expected either file or hash"),
             ("keys: {a: {hash: saturn_a_b, scopes: [write], tenants: [c]}}", "keys.a: invalid hash"),
+            ("keys: {a: {file: b, scopes: [write], tenants: [c], expires: 30d}}", "keys.a: invalid expires"),
+            ("keys: {a: {file: b, scopes: [write], tenants: [c], settings: {shards: 1}}}", "unknown setting"),
+            ("defaults: {blocked_queries: [{reason: r}]}", "blocked_queries: expected either query or regex"),
+            ("defaults: {blocked_queries: [{regex: '(', reason: r}]}", "defaults.blocked_queries: "),
+            ("defaults: {rule_sources: [a]}", "only a tenant can have rule_sources"),
             ("tenant: {}", "f.yml: line 1: unknown key \"tenant\": expected rule groups"),
             ("groups: [{name: g, rules: [{record: a, expr: '('}]}]", "f.yml:1:46: group \"g\""),
             ("route: {receiver: missing}", "f.yml is invalid"),

@@ -26,18 +26,44 @@ pub(crate) enum Object {
     Slo(String, String),
     Dashboard(String, String),
     Links(String),
+    BlockedQuery(Option<String>, QueryPattern),
+    /// Another tenant, or a pattern, that the rules may query.
+    RuleSource(String, String),
+    /// A remote configuration by its name.
+    AgentConfig(String, String),
+}
+
+/// The queries that a rule blocks.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum QueryPattern {
+    Query(String),
+    Regex(String),
+}
+
+impl QueryPattern {
+    /// Its name and value in the API.
+    pub(super) fn parameter(&self) -> (&'static str, &str) {
+        match self {
+            Self::Query(text) => ("query", text),
+            Self::Regex(text) => ("regex", text),
+        }
+    }
 }
 
 impl Object {
     /// `None` for keys and defaults.
     pub(super) fn tenant(&self) -> Option<&str> {
         match self {
-            Self::Setting(tenant, _) | Self::Ingest(tenant) => tenant.as_deref(),
+            Self::Setting(tenant, _) | Self::Ingest(tenant) | Self::BlockedQuery(tenant, _) => {
+                tenant.as_deref()
+            }
             Self::Key(_) => None,
             Self::Alertmanager(tenant)
             | Self::RuleGroup(tenant, ..)
             | Self::Slo(tenant, _)
             | Self::Dashboard(tenant, _)
+            | Self::RuleSource(tenant, _)
+            | Self::AgentConfig(tenant, _)
             | Self::Links(tenant) => Some(tenant),
         }
     }
@@ -56,6 +82,12 @@ impl Object {
             Self::Links(tenant) => vec!["links", tenant],
             Self::Slo(tenant, id) => vec!["slo", tenant, id],
             Self::Dashboard(tenant, uid) => vec!["dashboard", tenant, uid],
+            Self::BlockedQuery(tenant, pattern) => {
+                let (kind, text) = pattern.parameter();
+                vec![kind, or_empty(tenant), text]
+            }
+            Self::RuleSource(tenant, source) => vec!["source", tenant, source],
+            Self::AgentConfig(tenant, name) => vec!["agents", tenant, name],
         };
         serde_json::Value::from(parts).to_string()
     }
@@ -76,6 +108,14 @@ impl Object {
             ("links", [tenant]) => Self::Links(tenant.clone()),
             ("slo", [tenant, id]) => Self::Slo(tenant.clone(), id.clone()),
             ("dashboard", [tenant, uid]) => Self::Dashboard(tenant.clone(), uid.clone()),
+            ("query", [tenant, text]) => {
+                Self::BlockedQuery(unless_empty(tenant), QueryPattern::Query(text.clone()))
+            }
+            ("regex", [tenant, text]) => {
+                Self::BlockedQuery(unless_empty(tenant), QueryPattern::Regex(text.clone()))
+            }
+            ("source", [tenant, source]) => Self::RuleSource(tenant.clone(), source.clone()),
+            ("agents", [tenant, name]) => Self::AgentConfig(tenant.clone(), name.clone()),
             _ => return None,
         })
     }
@@ -104,6 +144,11 @@ impl fmt::Display for Object {
             Self::Links(tenant) => write!(f, "link templates of tenant {tenant}"),
             Self::Slo(tenant, id) => write!(f, "SLO {id} of tenant {tenant}"),
             Self::Dashboard(tenant, uid) => write!(f, "dashboard {uid} of tenant {tenant}"),
+            Self::BlockedQuery(tenant, pattern) => {
+                write!(f, "blocked query {:?} of {}", pattern.parameter().1, owner(tenant.as_deref()))
+            }
+            Self::RuleSource(tenant, source) => write!(f, "rule source {source} of tenant {tenant}"),
+            Self::AgentConfig(tenant, name) => write!(f, "agent configuration {name} of tenant {tenant}"),
         }
     }
 }
@@ -172,6 +217,10 @@ mod tests {
             r#"["rules","a","b/c","d"]"#,
             r#"["slo","a","b/c"]"#,
             r#"["dashboard","a","u"]"#,
+            r#"["query","","up"]"#,
+            r#"["regex","a","u."]"#,
+            r#"["source","a","~b*"]"#,
+            r#"["agents","a","db"]"#,
         ] {
             assert_eq!(Object::decode(entry).expect(entry).encode(), entry);
         }

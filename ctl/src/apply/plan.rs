@@ -1,6 +1,8 @@
 //! Compares the declared objects with the cluster, and makes the changes.
 
 mod compare;
+mod keys;
+mod tenant_objects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -131,7 +133,7 @@ impl Plan {
         };
         let others = if plan.inventory.is_some() { inventory.others().await? } else { BTreeMap::new() };
 
-        let keys = compare::read_keys(declared)?;
+        let keys = keys::read_keys(declared)?;
         let wanted: BTreeSet<Object> =
             declared.objects.keys().cloned().chain(keys.keys().cloned().map(Object::Key)).collect();
         plan.added = wanted.difference(&applied).cloned().collect();
@@ -163,7 +165,9 @@ impl Plan {
                 .context("replication_factor")?;
         }
         plan.compare_settings(api, declared, &pruned).await?;
-        plan.compare_keys(api, keys, &stored_keys, &pruned).await?;
+        plan.compare_tenant_objects(api, declared, &pruned).await?;
+        plan.compare_keys(api, keys, &stored_keys).await?;
+        plan.prune_keys(declared, &stored_keys, &pruned);
         plan.compare_documents(api, declared, &pruned).await?;
         // Deletions come last, so that they can wait for their replacements, and the alerts of a renamed group keep firing.
         plan.changes.sort_by_key(|change| change.action == ApplyAction::Delete);

@@ -27,7 +27,11 @@ impl Mentions {
 
     fn includes(&self, old: &Object, keys: &[KeyReport]) -> bool {
         match old {
-            Object::Setting(..) | Object::Ingest(_) => self.has_settings_of(old.tenant()),
+            Object::Setting(..)
+            | Object::Ingest(_)
+            | Object::BlockedQuery(..)
+            | Object::RuleSource(..)
+            | Object::AgentConfig(..) => self.has_settings_of(old.tenant()),
             // A key that no longer exists only leaves the inventory.
             Object::Key(id) => keys.iter().find(|key| key.id == *id).is_none_or(|key| match &key.tenants {
                 Some(tenants) => tenants.iter().all(|tenant| self.has_settings_of(Some(tenant))),

@@ -62,7 +62,8 @@ impl Claim {
     }
 
     pub(super) fn is_too_small(&self, release: &Release) -> bool {
-        self.bytes.zip(bytes(&release.storage_size)).is_some_and(|(own, wanted)| wanted - own >= 1.0)
+        !release.keeps_volume_sizes
+            && self.bytes.zip(bytes(&release.storage_size)).is_some_and(|(own, wanted)| wanted - own >= 1.0)
     }
 
     /// Requests the size of the release. `query` is added to the URL.

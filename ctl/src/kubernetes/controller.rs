@@ -1,6 +1,9 @@
 //! The controller of a release. It repeats each of its tasks until the pod is stopped, and is ready once the
 //! declarations are applied and all pods are up to date.
 
+mod alertmanager_spec;
+mod alertmanager_sync;
+mod events;
 mod object_sync;
 mod restart_plan;
 mod restarts;
@@ -14,6 +17,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use saturn_formats::fleet::FleetReport;
+use saturn_formats::kubernetes::Warnings;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::client::KubernetesClient;
@@ -25,7 +29,8 @@ use crate::apply::inventory::Inventory;
 use crate::apply::plan::{Plan, PlanOptions};
 use crate::apply::pruning::Prune;
 use crate::terminal::output::print_stderr;
-use crate::{agents, documents};
+use crate::{agents, documents, tenant};
+use alertmanager_sync::AlertmanagerSyncer;
 use object_sync::{Kind, Syncer};
 use restarts::Restarts;
 use status::{APPLY, Status};
@@ -67,6 +72,17 @@ pub(super) async fn run(
     let syncing = async {
         tokio::join!(sync(Kind::Rules, &release.rule_sync), sync(Kind::Dashboards, &release.dashboard_sync))
     };
+    let routing = async {
+        let Some(settings) = &release.alertmanager_sync else { return };
+        let mut syncer = AlertmanagerSyncer {
+            settings,
+            per_namespace: release.tenant_per_namespace.as_ref(),
+            is_enabled: release.uses_alertmanager_configs,
+            warnings: Warnings::default(),
+        };
+        let inventory = release.inventory("alertmanager");
+        status.repeat("alertmanager", LONG_PAUSE, async || syncer.sync(&connect()?, &inventory).await).await;
+    };
     let retiring = async {
         let Some(tenant) = &release.agent_tenant else { return };
         status
@@ -75,7 +91,7 @@ pub(super) async fn run(
     };
 
     tokio::select! {
-        _ = async { tokio::join!(restarting, applying, scaling, expanding, syncing, retiring) } => Ok(()),
+        _ = async { tokio::join!(restarting, applying, scaling, expanding, syncing, routing, retiring) } => Ok(()),
         error = status.serve() => Err(error),
         _ = stop.recv() => Ok(()),
     }
@@ -116,7 +132,7 @@ async fn allow_rule_sources(api: &ApiClient, release: &Release) -> anyhow::Resul
     let inventory = Inventory(api, &name);
     let change = async |action: &str, entry: &str| {
         let (tenant, pattern) = entry.split_once(' ').unwrap_or_default();
-        let path = format!("/api/v1/admin/tenants/{tenant}/rule_sources");
+        let path = tenant::rule_sources_path(tenant)?;
         api.admin_post::<Vec<String>>(&path, &[(action, pattern.to_owned())]).await
     };
 

@@ -124,6 +124,11 @@ async fn check_storage(
         return Ok(false);
     }
 
+    // Helm finds the size only if it has access to the cluster while it renders the chart.
+    ensure!(
+        !release.keeps_volume_sizes,
+        "the nodes have volumes of {size}: set storage.size to that or more"
+    );
     ensure!(
         release.manages_pods,
         "storage.size cannot change from {size:?} unless controller.managePods is set. Otherwise change the claims, \

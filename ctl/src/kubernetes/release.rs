@@ -17,6 +17,9 @@ pub(super) struct Release {
     /// Whether the operator confirms that the nodes to remove are drained.
     pub(super) drained: bool,
     pub(super) storage_size: String,
+    /// Whether the values name no size, so that existing volumes stay as they are.
+    #[serde(default)]
+    pub(super) keeps_volume_sizes: bool,
     pub(super) storage_class: String,
     /// The commands that validate the configuration files of the release, by the values that they come from.
     pub(super) checks: BTreeMap<String, Vec<String>>,
@@ -35,6 +38,10 @@ pub(super) struct Release {
     pub(super) agent_tenant: Option<String>,
     pub(super) rule_sync: Option<RuleSync>,
     pub(super) dashboard_sync: Option<RuleSync>,
+    pub(super) alertmanager_sync: Option<RuleSync>,
+    /// Whether AlertmanagerConfig objects are used, and not only told that they are not.
+    #[serde(default)]
+    pub(super) uses_alertmanager_configs: bool,
     /// Set if each Kubernetes namespace has its own tenant.
     pub(super) tenant_per_namespace: Option<TenantPerNamespace>,
     /// Whether the controller runs, and may change the StatefulSet, its pods and their claims.
@@ -67,7 +74,7 @@ pub(super) struct GeneratedSecret {
     pub(super) is_api_key: bool,
 }
 
-/// Which PrometheusRule objects or dashboards are synced, and into which tenants.
+/// Which objects of a kind are synced, and into which tenants.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct RuleSync {
@@ -78,6 +85,18 @@ pub(super) struct RuleSync {
     /// Keys for all rule groups that do not set them. Kubernetes removes Saturn's keys from a PrometheusRule.
     #[serde(default)]
     pub(super) group_defaults: BTreeMap<String, serde_json::Value>,
+}
+
+impl RuleSync {
+    pub(super) fn tenant_of(&self, namespace: &str, per_namespace: Option<&TenantPerNamespace>) -> String {
+        let own =
+            per_namespace.filter(|own| !own.trusted_namespaces.iter().any(|trusted| trusted == namespace));
+        match (self.namespace_tenants.get(namespace), own) {
+            (Some(tenant), _) => tenant.clone(),
+            (None, Some(own)) => format!("{}{namespace}", own.prefix),
+            (None, None) => self.tenant.clone(),
+        }
+    }
 }
 
 #[derive(Deserialize)]

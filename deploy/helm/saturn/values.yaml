@@ -16,7 +16,7 @@ topology: auto
 # -- Uses the zones of the Kubernetes nodes even if there are fewer than three.
 zones: false
 # -- Sets `resources` and `storage.size`, unless you change them, for a number of active series per node: `small`
-# (100,000), `medium` (1 million) or `large` (5 million).
+# (100,000), `medium` (1 million) or `large` (5 million). Without a preset, a new release has the sizes of `medium`.
 preset: ""
 
 server:
@@ -44,10 +44,10 @@ webConfigSecret: ""
 # Service exposes their ports. The ports of `listeners` are unauthenticated.
 sources: {}
 
-# -- `settings` and `ingest` for all tenants: {settings: {retention: 90d}}.
+# -- `settings`, `ingest` and `blockedQueries` for all tenants: {settings: {retention: 90d}}.
 tenantDefaults: {}
-# -- Tenants by name, each with `settings`, `ingest`, `rules`, `slos`, `dashboards`, `links`, and
-# `alertmanager` or `alertmanagerSecret` (see docs/kubernetes/declare.md).
+# -- Tenants by name, with their settings, rules, dashboards and Alertmanager configuration
+# (see docs/kubernetes/declare.md).
 tenants: {}
 # -- API keys by name: {prometheus: {scopes: [write], tenants: [demo]}}. Each is generated into the Secret
 # RELEASE-key-NAME, unless it names an `existingSecret`.
@@ -78,8 +78,9 @@ tls:
   optional: false
 
 storage:
-  # -- Volume size per node. You can raise it later. Volumes never shrink.
-  size: 50Gi
+  # -- Volume size per node. You can raise it later. Volumes never shrink. If empty, that of the preset, or else that of
+  # the release's existing volumes, or else 600Gi.
+  size: ""
   # -- Storage class. If empty, the default storage class is used.
   class: ""
   # -- Volume retention policy when the release is deleted: Retain or Delete.
@@ -213,6 +214,12 @@ monitoring:
     enabled: false
     # -- Label selector for these ConfigMaps.
     selector: grafana_dashboard=1
+  alertmanagerConfigs:
+    # -- Adds AlertmanagerConfig objects to the Alertmanager configurations of those tenants. The controller can then read
+    # all Secrets.
+    enabled: false
+    # -- Label selector for these objects.
+    selector: ""
 
 service:
   type: ClusterIP

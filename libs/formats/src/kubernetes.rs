@@ -1,4 +1,4 @@
-//! Conventions of the Kubernetes API: retries, and Events that tell the owner of an object why Saturn does not use it.
+//! Conventions of the Kubernetes API: retries, names of fields, and Events that tell the owner of an object why Saturn does not use it.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -28,6 +28,20 @@ pub fn retry_delay(status: u16, retry_after: &str, retries: u32) -> Option<Durat
 /// Likewise for a request whose connection has failed. The caller must know that it can be repeated.
 pub fn reconnect_delay(retries: u32) -> Option<Duration> {
     (retries < RETRIES_MAX).then_some(Duration::from_secs(1))
+}
+
+/// The key of a configuration file that corresponds to a field of a custom resource: `api_url` for `apiURL`.
+pub fn snake_case(field: &str) -> String {
+    let letters = Vec::from_iter(field.chars());
+    let begins_word = |at: usize| {
+        let follows_acronym = letters.get(at + 1).is_some_and(char::is_ascii_lowercase);
+        at > 0
+            && letters[at].is_ascii_uppercase()
+            && (!letters[at - 1].is_ascii_uppercase() || follows_acronym)
+    };
+    let spelled =
+        |at: usize| begins_word(at).then_some('_').into_iter().chain([letters[at].to_ascii_lowercase()]);
+    (0..letters.len()).flat_map(spelled).collect()
 }
 
 /// An Event, and the path to post it to. Its name is the same in all processes, so a conflict means that it exists.

@@ -8,10 +8,10 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saturn_api::{ApiError, AuditNote, Params, Warnings, check_selectors, success_of};
-use saturn_cluster::{Cluster, IssuedKey, clock};
+use saturn_cluster::{Cluster, DeclaredKey, IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
-use saturn_ring::{AccessScope, ApiKey, Grant, TenantLabel, TenantSetting};
+use saturn_ring::{AccessScope, ApiKey, Grant, TenantChanges, TenantLabel, TenantSetting};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -98,7 +98,18 @@ async fn put(cluster: &Cluster, id: &str, params: &Params) -> Result<bool, ApiEr
     let digest = digest
         .ok_or_else(|| ApiError::parameter("digest", "expected the SHA-256 of the secret in Base64"))?;
     let (name, grant) = name_and_grant(params)?;
-    let Some(key) = cluster.changed_key(id, name, grant, digest)? else { return Ok(false) };
+    let overlap = duration_parameter(params, "overlap")?.unwrap_or_default();
+    let expires_ms = match params.get("expires_at") {
+        Some("never") => Some(None),
+        _ => params.time("expires_at")?.map(|time| Some(time.0)),
+    };
+    let settings = match params.get("set").or(params.get("unset")) {
+        Some(_) => tenants::changes(params, TenantSetting::key_setting)?,
+        None => TenantChanges::new(),
+    };
+
+    let declared = DeclaredKey { name, grant, digest, overlap, expires_ms, settings };
+    let Some(key) = cluster.changed_key(id, declared)? else { return Ok(false) };
     if !params.flag("dry_run")? {
         cluster.put_key(id, key).await?;
     }
@@ -106,7 +117,7 @@ async fn put(cluster: &Cluster, id: &str, params: &Params) -> Result<bool, ApiEr
 }
 
 /// `POST /api/v1/admin/keys/ID/ACTION`: `rotate` gives the key a new secret and accepts the old one for
-/// `overlap`; `revoke` revokes it; `set` changes its settings with `set=NAME=VALUE` or `unset=NAME`. `put`
+/// `overlap`; `revoke` revokes it, after that time; `set` changes its settings with `set=NAME=VALUE` or `unset=NAME`. `put`
 /// creates or changes it, with the parameters for a new key and the `digest` of its secret.
 pub(crate) async fn change(
     State(admin): State<AdminState>,
@@ -129,7 +140,11 @@ pub(crate) async fn change(
             Ok(success_of(&new_key_report(cluster.rotate_key(&id, overlap).await?), &Warnings::default()))
         }
         "revoke" => {
-            let unaware = cluster.revoke_key(&id).await?.iter().map(ToString::to_string).collect();
+            let unaware = match duration_parameter(&params, "overlap")?.filter(|time| !time.is_zero()) {
+                Some(overlap) => cluster.replace_key(&id, overlap).await?,
+                None => cluster.revoke_key(&id).await?,
+            };
+            let unaware = unaware.iter().map(ToString::to_string).collect();
             Ok(success_of(&RevokedKeyReport { id, unaware }, &Warnings::default()))
         }
         "set" => {

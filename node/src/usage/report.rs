@@ -55,14 +55,17 @@ impl Usage {
         let mut labels = BTreeMap::new();
         let complete = |mut row: UsageReport| {
             row.refused_samples = row.refused.values().map(|refused| refused.samples).sum();
-            if let Some((group, tenant)) = row.group.as_mut().zip(TenantId::new(&row.tenant).ok()) {
-                let label =
-                    labels.entry(tenant).or_insert_with_key(|tenant| serving.cluster.usage_label(tenant));
-                let label = label
-                    .as_ref()
-                    .filter(|label| *label.name == group.label && group.value != groups::OTHERS);
-                group.series_max =
-                    label.map(|label| label.limit_of(&group.value)).filter(|max| *max != u64::MAX);
+            let label = TenantId::new(&row.tenant).ok().and_then(|tenant| {
+                labels.entry(tenant).or_insert_with_key(|tenant| serving.cluster.usage_label(tenant)).as_ref()
+            });
+            match &mut row.group {
+                Some(group) => {
+                    let label =
+                        label.filter(|label| *label.name == group.label && group.value != groups::OTHERS);
+                    group.series_max =
+                        label.map(|label| label.limit_of(&group.value)).filter(|max| *max != u64::MAX);
+                }
+                None => row.usage_label = label.map(|label| label.name.to_string()),
             }
             row
         };

@@ -16,6 +16,9 @@ pub struct UsageReport {
     /// In a report by label. It counts only samples, series and bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<UsageGroupReport>,
+    /// In a report by tenant, its current `usage_label`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage_label: Option<String>,
     /// Start of the time range, in RFC 3339.
     pub from: String,
     /// End of the time range, in RFC 3339.

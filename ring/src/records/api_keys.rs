@@ -190,6 +190,14 @@ pub struct ApiKey {
 }
 
 impl ApiKey {
+    /// Ends the name of a declared key that is valid only until its clients use the next one.
+    pub const REPLACED: &str = " (replaced)";
+
+    /// Whether another declared key has taken its name.
+    pub fn is_replaced(&self) -> bool {
+        self.expires_ms.is_some() && self.name.ends_with(Self::REPLACED)
+    }
+
     /// Returns the hashes of the secrets that are valid at `now_ms`.
     pub fn valid_digests(&self, now_ms: i64) -> impl Iterator<Item = &SecretDigest> {
         let is_valid = self.expires_ms.is_none_or(|expires| now_ms < expires);

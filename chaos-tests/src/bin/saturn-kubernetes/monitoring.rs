@@ -90,13 +90,13 @@ pub(crate) async fn check_namespace_tenants(release: &Release) -> Result<()> {
         (r#"query instant --tenant='~*' 'up{job="kubernetes", endpoint="https"} == 1'"#, "ns-default"),
         ("rules get --tenant=ns-shop", "TillIsBusy"),
         ("rules get --tenant=kubernetes", "~ns-*"),
+        ("alerts config get --tenant=ns-shop", "hooks.example.com/till"),
         ("dashboard ls --tenant=ns-shop", "Orders"),
     ] {
         until(command, async || Ok(release.saturnctl(command)?.contains(expected).then_some(()))).await?;
     }
 
-    for expected in
-        ["bearerTokenFile needs", "does not support AlertmanagerConfig", "PrometheusRule shop/broken"]
+    for expected in ["bearerTokenFile needs", "AlertmanagerConfig shop/broken", "PrometheusRule shop/broken"]
     {
         let events = || shell("kubectl get events --namespace=shop --field-selector=type=Warning");
         until(expected, async || Ok(events()?.contains(expected).then_some(()))).await?;

@@ -8,6 +8,7 @@ use clap::Args;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
 use serde::{Deserialize, Serialize};
 
+use super::secret_files::{MissingSecrets, SecretFiles};
 use crate::documents::{self, Content, DocumentKind};
 use crate::read;
 use crate::terminal::output::print_stderr;
@@ -32,7 +33,7 @@ pub(crate) struct ConfigBundle {
 }
 
 impl ConfigFiles {
-    pub(super) fn read(&self) -> anyhow::Result<(AlertmanagerConfig, ConfigBundle)> {
+    pub(super) fn read(&self, missing: MissingSecrets) -> anyhow::Result<(AlertmanagerConfig, ConfigBundle)> {
         ensure!(
             !self.file.is_dir(),
             "{} is a folder: expected a file, or use `saturnctl apply`",
@@ -63,6 +64,8 @@ impl ConfigFiles {
             None => (file.name(), saturn_model::text::decode(&file.bytes)?.into_owned(), None),
         };
         let (config, mut bundle) = ConfigBundle::new((&origin, &file.path), text, templates)?;
+        let secrets = SecretFiles { config_path: &file.path, tenant: None, missing };
+        secrets.inline(&config, &mut bundle.alertmanager_config).context(origin)?;
         self.template.iter().try_for_each(|path| bundle.add_template(path))?;
         Ok((config, bundle))
     }

@@ -9,6 +9,7 @@ use saturn_ruler::alertmanager::matchers::{MatcherSyntax, parse_matchers};
 use serde_json::{Value, json};
 
 use super::files::ConfigFiles;
+use super::secret_files::MissingSecrets;
 use super::show;
 use crate::alerting::rules::live::{ReadSource, content_of, describe_changes, print_yaml, versions};
 use crate::api::{ApiClient, ApiError, PartialArg, TenantArg};
@@ -359,7 +360,7 @@ pub(crate) async fn configure(
             print_yaml(&text?, output)?;
         }
         ConfigurationCommand::Load { files, tenant } => {
-            let body = serde_saphyr::to_string(&files.read()?.1)?;
+            let body = serde_saphyr::to_string(&files.read(MissingSecrets::Fail)?.1)?;
             let warnings = api.request_plain((Method::POST, CONFIGURATION), tenant.name(), body).await?;
             output::print_stderr(&format!("{warnings}loaded the configuration\n"));
         }

@@ -8,6 +8,7 @@ use reqwest::Method;
 use saturn_ruler::rules::{RuleFileError, RuleGroup, parse_rule_bytes, parse_rule_file, parse_rule_node};
 use serde::Serialize;
 
+use super::options::GroupOptions;
 use crate::api::ApiClient;
 use crate::documents::{self, Content, Document, DocumentKind, InputFile};
 use crate::terminal::output::print_stderr;
@@ -94,6 +95,23 @@ pub(crate) fn add_document(checked: &mut Vec<CheckedRuleFile>, file: &InputFile,
     }
 }
 
+/// Sets the keys of all groups in the files.
+pub(crate) fn apply_options(files: &mut [CheckedRuleFile], options: &GroupOptions) {
+    for named in files.iter_mut().flat_map(|file| &mut file.groups) {
+        options.apply_to(&mut named.group);
+    }
+}
+
+/// Sets the keys that the folder of each file has for its groups.
+pub(crate) fn apply_folder_defaults(files: &mut [CheckedRuleFile]) -> anyhow::Result<()> {
+    for file in files {
+        if let Some(defaults) = GroupOptions::of_folder(&file.path)? {
+            apply_options(std::slice::from_mut(file), &defaults);
+        }
+    }
+    Ok(())
+}
+
 /// Reads rule files, manifests and folders. Documents of other kinds are skipped in a folder and in manifests,
 /// and are errors elsewhere. After a plain rule file they are ignored with a warning, as in Prometheus.
 ///
@@ -138,6 +156,7 @@ pub(crate) fn load(paths: &[PathBuf], with_vmrules: bool) -> anyhow::Result<Vec<
         }
         all.append(&mut checked);
     }
+    apply_folder_defaults(&mut all)?;
     ensure!(!all.is_empty(), "no rules found: expected rule files, or PrometheusRule or VMRule manifests");
     Ok(all)
 }

@@ -1,6 +1,7 @@
 //! The flags of the commands that read rule groups. Most set keys of all groups, so that files and manifests stay valid for
 //! Prometheus.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
@@ -8,9 +9,10 @@ use clap::Args;
 use saturn_formats::yaml::{self, documents::get};
 use saturn_model::METRIC_NAME;
 use saturn_ruler::rules::{AlertRelabeling, InputFilter, RuleGroup};
+use serde::Deserialize;
 
-use super::files::CheckedRuleFile;
 use crate::api::parse_label;
+use crate::documents::GROUP_DEFAULTS;
 
 #[derive(Args, Default)]
 pub(crate) struct GroupOptions {
@@ -31,12 +33,43 @@ pub(crate) struct GroupOptions {
     pub(crate) vmrules: bool,
 }
 
+/// The content of [`GROUP_DEFAULTS`].
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct FolderDefaults {
+    external_labels: BTreeMap<String, String>,
+    input_filter: Option<String>,
+    alert_relabel_configs: Option<AlertRelabeling>,
+    shadow: bool,
+}
+
 impl GroupOptions {
-    /// Sets the keys of all groups in the files.
-    pub(crate) fn apply(&self, files: &mut [CheckedRuleFile]) {
-        for named in files.iter_mut().flat_map(|file| &mut file.groups) {
-            self.apply_to(&mut named.group);
+    /// The defaults for the groups of a file, if its folder has any.
+    pub(crate) fn of_folder(file: &Path) -> anyhow::Result<Option<Self>> {
+        let path = file.with_file_name(GROUP_DEFAULTS);
+        if !file.is_file() || !path.is_symlink() && !path.exists() {
+            return Ok(None);
         }
+        Self::parse_defaults(&crate::read(&path)?).map(Some).with_context(|| path.display().to_string())
+    }
+
+    fn parse_defaults(text: &str) -> anyhow::Result<Self> {
+        let defaults: FolderDefaults = yaml::from_str(text)?;
+        let labels = defaults
+            .external_labels
+            .iter()
+            .map(|(name, value)| parse_external_label(&format!("{name}={value}")));
+        let input_filter = defaults.input_filter.as_deref().map(str::parse).transpose();
+        Ok(Self {
+            external_label: labels
+                .collect::<Result<_, _>>()
+                .map_err(anyhow::Error::msg)
+                .context("external_labels")?,
+            input_filter: input_filter.map_err(anyhow::Error::msg).context("input_filter")?,
+            alert_relabel_configs: defaults.alert_relabel_configs,
+            shadow: defaults.shadow,
+            vmrules: false,
+        })
     }
 
     /// Fails if a flag is given that cannot apply to `kind`, whose rules are generated. They would otherwise run unchanged.
@@ -55,7 +88,7 @@ impl GroupOptions {
         bail!("{flag} does not apply to {kind}: apply them separately, without that flag")
     }
 
-    fn apply_to(&self, group: &mut RuleGroup) {
+    pub(super) fn apply_to(&self, group: &mut RuleGroup) {
         let own = std::mem::take(&mut group.external_labels);
         group.external_labels = self.external_label.iter().cloned().chain(own).collect();
         group.is_shadow |= self.shadow;

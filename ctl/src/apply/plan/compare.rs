@@ -1,38 +1,25 @@
-//! Compares each kind of object with the cluster.
+//! Compares the replication factor, settings and documents with the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use reqwest::Method;
 use saturn_formats::yaml;
-use saturn_proto::report::{KeyReport, PlanReport, RingReport, TenantReport};
+use saturn_proto::report::{PlanReport, RingReport, TenantReport};
 use serde_json::Value;
 
 use super::{Plan, Request, is};
-use crate::access::key::KEYS;
-use crate::alerting::alerts::{files::ConfigBundle, live::CONFIGURATION};
+use crate::alerting::alerts::{files::ConfigBundle, fragments::Composed, live::CONFIGURATION, secret_files};
 use crate::alerting::rules;
 use crate::api::{ApiClient, ApiError};
 use crate::apply::declared::Declared;
 use crate::apply::inventory::{Object, owner};
-use crate::apply::settings::KeyForm;
 use crate::cluster::ring;
 use crate::{dashboard, documents, links, slo, tenant};
 
 /// The diff hides the values of Alertmanager keys that contain one of these words.
 const SECRET_WORDS: [&str; 8] =
     ["password", "secret", "key", "token", "url", "credentials", "headers", "webhook_id"];
-
-/// Reads the files of the keys. Returns their parameters by ID.
-pub(super) fn read_keys(declared: &Declared) -> anyhow::Result<BTreeMap<String, KeyForm>> {
-    let mut keys = BTreeMap::new();
-    for (name, key) in &declared.keys {
-        if let Some((id, form)) = key.read(name).with_context(|| format!("keys.{name}"))? {
-            ensure!(keys.insert(id.clone(), form).is_none(), "keys.{name}: another key has the same ID {id}");
-        }
-    }
-    Ok(keys)
-}
 
 impl Plan {
     pub(super) async fn compare_replication(
@@ -142,38 +129,6 @@ impl Plan {
         Ok(())
     }
 
-    pub(super) async fn compare_keys(
-        &mut self,
-        api: &ApiClient,
-        keys: BTreeMap<String, KeyForm>,
-        stored: &[KeyReport],
-        pruned: &[Object],
-    ) -> anyhow::Result<()> {
-        for (id, form) in keys {
-            let (path, object) = (format!("{KEYS}/{id}/put"), format!("key {id} ({})", form[0].1));
-            let preview = [&form[..], &[("dry_run", "true".to_owned())]].concat();
-            let preview: Value = api.admin_post(&path, &preview).await.with_context(|| object.clone())?;
-            if preview["isChanged"] == false {
-                self.unchanged += 1;
-                continue;
-            }
-            let texts =
-                [stored.iter().find(|key| key.id == id).map(describe_key), Some(describe_form(&form))];
-            self.push(object, Some(Object::Key(id)), texts, Request::Admin(path, form));
-        }
-        for key in stored.iter().filter(|key| pruned.contains(&Object::Key(key.id.clone()))) {
-            let request = Request::Admin(format!("{KEYS}/{}/revoke", key.id), Vec::new());
-            let target = Some(Object::Key(key.id.clone()));
-            self.push(
-                format!("key {} ({})", key.id, key.name),
-                target,
-                [Some(describe_key(key)), None],
-                request,
-            );
-        }
-        Ok(())
-    }
-
     /// Compares Alertmanager configurations, rule groups, SLOs and dashboards.
     pub(super) async fn compare_documents(
         &mut self,
@@ -183,6 +138,7 @@ impl Plan {
     ) -> anyhow::Result<()> {
         let (mut groups, mut listed) = (BTreeMap::new(), BTreeSet::new());
         for (object, new) in changes(declared, pruned) {
+            let mut new = new.cloned();
             let get = async |path: &str, tenant: &str| match api
                 .request_plain((Method::GET, path), Some(tenant), String::new())
                 .await
@@ -192,16 +148,9 @@ impl Plan {
             };
             let (tenant, [to_store, to_delete], old) = match object {
                 Object::Alertmanager(tenant) => {
-                    let old = get(CONFIGURATION, tenant)
-                        .await?
-                        .map(|text| yaml::from_str::<ConfigBundle>(&text))
-                        .transpose()?;
-                    let old = old.map(|mut bundle| {
-                        bundle.alertmanager_config =
-                            bundle.alertmanager_config.trim_start_matches('\n').to_owned();
-                        serde_saphyr::to_string(&bundle)
-                    });
-                    (tenant, [CONFIGURATION; 2].map(str::to_owned), old.transpose()?)
+                    let old = get(CONFIGURATION, tenant).await?;
+                    let old = old.map(|stored| align_configurations(&stored, &mut new)).transpose()?;
+                    (tenant, [CONFIGURATION; 2].map(str::to_owned), old)
                 }
                 Object::RuleGroup(tenant, namespace, name) => {
                     if listed.insert(tenant) {
@@ -237,9 +186,9 @@ impl Plan {
                         stored.map(|response| response["data"]["dashboard"].to_string()),
                     )
                 }
-                Object::Setting(..) | Object::Ingest(_) | Object::Key(_) => continue,
+                _ => continue,
             };
-            if old.as_ref() == new {
+            if old == new {
                 self.unchanged += usize::from(new.is_some());
                 continue;
             }
@@ -249,17 +198,37 @@ impl Plan {
                 method,
                 path,
                 tenant: tenant.clone(),
-                body: new.cloned().unwrap_or_default(),
+                body: new.clone().unwrap_or_default(),
             };
-            let texts = [old.as_ref(), new].map(|text| text.map(|text| shown(object, text)));
+            let texts = [old, new].map(|text| text.map(|text| shown(object, &text)));
             self.push(object, Some(object.clone()), texts, request);
         }
         Ok(())
     }
 }
 
+/// Returns a stored Alertmanager configuration in the format of the declared one. That keeps the stored fragments, and
+/// becomes the stored text if it differs only in the values of missing files.
+fn align_configurations(stored: &str, declared: &mut Option<String>) -> anyhow::Result<String> {
+    let mut old: ConfigBundle = yaml::from_str(stored)?;
+    old.alertmanager_config = old.alertmanager_config.trim_start_matches('\n').to_owned();
+    if let Some(text) = declared {
+        let mut new: ConfigBundle = yaml::from_str(text)?;
+        let fragments = Composed::split(&old.alertmanager_config)?.fragments;
+        if !fragments.is_empty() {
+            new.alertmanager_config =
+                Composed { fragments, ..Composed::split(&new.alertmanager_config)? }.join();
+        }
+        if secret_files::matches(&old.alertmanager_config, &new.alertmanager_config) {
+            new.alertmanager_config.clone_from(&old.alertmanager_config);
+        }
+        *text = serde_saphyr::to_string(&new)?;
+    }
+    Ok(serde_saphyr::to_string(&old)?)
+}
+
 /// The declared objects with their texts, and then the pruned ones without.
-fn changes<'a>(
+pub(super) fn changes<'a>(
     declared: &'a Declared,
     pruned: &'a [Object],
 ) -> impl Iterator<Item = (&'a Object, Option<&'a String>)> {
@@ -274,27 +243,6 @@ fn own_settings(report: &TenantReport) -> String {
     own.map(|setting| format!("{}: {}\n", setting.name, setting.value)).collect()
 }
 
-fn describe_key(key: &KeyReport) -> String {
-    let mut form = vec![("name", key.name.clone())];
-    form.extend(key.tenants.is_none().then(|| ("all_tenants", "true".to_owned())));
-    for (name, values) in [
-        ("scope", &key.scopes),
-        ("tenant", &key.tenants.clone().unwrap_or_default()),
-        ("selector", &key.selectors),
-        ("tenant_label", &Vec::from_iter(key.tenant_label.clone())),
-        ("tenant_prefix", &Vec::from_iter(key.tenant_prefix.clone())),
-    ] {
-        form.extend(values.iter().map(|value| (name, value.clone())));
-    }
-    describe_form(&form)
-}
-
-fn describe_form(form: &KeyForm) -> String {
-    let lines =
-        form.iter().filter(|(name, _)| *name != "digest").map(|(name, value)| format!("{name}: {value}\n"));
-    lines.collect::<BTreeSet<_>>().into_iter().collect()
-}
-
 /// A document as the diff shows it.
 fn shown(object: &Object, text: &str) -> String {
     match object {
@@ -306,9 +254,13 @@ fn shown(object: &Object, text: &str) -> String {
     }
 }
 
+pub(super) fn is_secret(key: &str) -> bool {
+    SECRET_WORDS.iter().any(|word| key.contains(word))
+}
+
 fn without_secrets(bundle: &str) -> Option<String> {
     let ConfigBundle { alertmanager_config, template_files } = yaml::from_str(bundle).ok()?;
     let root = yaml::read_document(&alertmanager_config).ok()?;
-    let config = documents::yaml::format(&root, |key| SECRET_WORDS.iter().any(|word| key.contains(word)));
+    let config = documents::yaml::format(&root, is_secret);
     Some(template_files.iter().fold(config, |text, (name, template)| format!("{text}# {name}\n{template}\n")))
 }

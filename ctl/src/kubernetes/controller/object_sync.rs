@@ -7,6 +7,7 @@ use anyhow::ensure;
 use saturn_formats::kubernetes::Warnings;
 use serde_json::{Value, json};
 
+use super::events::{full_name, report};
 use crate::api::ApiClient;
 use crate::apply::declared::Declared;
 use crate::apply::inventory::Object;
@@ -90,15 +91,7 @@ impl<'a> Syncer<'a> {
         }
 
         let mut errors: Vec<String> = self.errors.iter().map(|(_, error)| error.clone()).collect();
-        for (object, error) in &self.errors {
-            let Some(warning) =
-                self.warnings.next("saturn-controller", object, "InvalidConfiguration", error)
-            else {
-                continue;
-            };
-            let created = kubernetes.create(&warning.path, &warning.event).await;
-            errors.extend(created.err().map(|error| format!("{error:#}")));
-        }
+        errors.extend(report(&kubernetes, &mut self.warnings, &self.errors).await);
         ensure!(errors.is_empty(), "{}", errors.join("; "));
         Ok(())
     }
@@ -124,7 +117,7 @@ impl<'a> Syncer<'a> {
         let mut all = Declared::default();
         let mut invalid = Vec::new();
         for object in objects {
-            let tenant = self.tenant_of(&text(&object["metadata"]["namespace"]));
+            let tenant = self.settings.tenant_of(&text(&object["metadata"]["namespace"]), self.per_namespace);
             let input = Input { files: self.files(object, &tenant), ..Input::default() };
             let added = Declared::read(&input).and_then(|mut declared| {
                 // Anyone who can create a ConfigMap could otherwise change settings and keys.
@@ -143,17 +136,6 @@ impl<'a> Syncer<'a> {
             }
         }
         (all, invalid)
-    }
-
-    fn tenant_of(&self, namespace: &str) -> String {
-        let own = self
-            .per_namespace
-            .filter(|own| !own.trusted_namespaces.iter().any(|trusted| trusted == namespace));
-        match (self.settings.namespace_tenants.get(namespace), own) {
-            (Some(tenant), _) => tenant.clone(),
-            (None, Some(own)) => format!("{}{namespace}", own.prefix),
-            (None, None) => self.settings.tenant.clone(),
-        }
     }
 
     fn files(&self, object: &Value, tenant: &str) -> Vec<InputFile> {
@@ -196,10 +178,6 @@ impl<'a> Syncer<'a> {
         let names = groups.filter_map(|group| group["name"].as_str()).chain([""]);
         names.map(|group| Object::RuleGroup(tenant.to_owned(), full_name(object), group.to_owned())).collect()
     }
-}
-
-fn full_name(object: &Value) -> String {
-    ["namespace", "name"].map(|key| text(&object["metadata"][key])).join("/")
 }
 
 fn hash(objects: &[Value]) -> u64 {

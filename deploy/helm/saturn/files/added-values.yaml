@@ -44,6 +44,7 @@ monitoring:
   trustedNamespaces: []
   namespaceTenantPrefix: ''
   spool: {size: auto, class: ''}
+  alertmanagerConfigs: {enabled: false, selector: ''}
   dashboards: {enabled: false, selector: grafana_dashboard=1}
   monitors: {enabled: true, probes: false, scrapeConfigs: false, selector: '', readSecrets: false, readFiles: false}
   rules:

@@ -21,7 +21,7 @@
 {{- if not .Values.secret.existing }}{{ $_ := set $secrets (include "saturn.secretName" .) (dict "entries" (list "cluster-secret") "isApiKey" false) }}{{ end -}}
 {{- $keys := dict -}}
 {{- range $key, $values := .Values.keys -}}
-{{- $_ := set $keys $key (merge (dict "file" (printf "keys/%s" $key) "all_tenants" ($values.allTenants | default false)) (pick $values "scopes" "tenants" "selectors")) -}}
+{{- $_ := set $keys $key (merge (dict "file" (printf "keys/%s" $key) "all_tenants" ($values.allTenants | default false)) (pick $values "scopes" "tenants" "selectors" "expires" "settings" "overlap")) -}}
 {{- with $values.tenantLabel }}{{ $_ := set (get $keys $key) "tenant_label" . }}{{ end -}}
 {{- with $values.tenantPrefix }}{{ $_ := set (get $keys $key) "tenant_prefix" . }}{{ end -}}
 {{- if not $values.existingSecret }}{{ $_ := set $secrets (printf "%s-key-%s" $name $key) (dict "entries" (list "key") "isApiKey" true) }}{{ end -}}
@@ -32,6 +32,7 @@
       "storageSize" .Values.storage.size "storageClass" (.Values.storage.class | default "") "declarations" "/etc/saturn/release/values" "prune" .Values.controller.prune
       "checks" $checks "secrets" $secrets "labels" (merge (include "saturn.selector" . | fromYaml) .Values.commonLabels) -}}
 {{- $_ := set $release "managesPods" (not (empty (include "saturn.managesPods" .))) -}}
+{{- if .Values.storage.isDefault }}{{ $_ := set $release "keepsVolumeSizes" true }}{{ end -}}
 {{- $_ := set $release "templateChecksum" (include "saturn.templateChecksum" .) -}}
 {{- $_ := set $release "isRolledByKubernetes" (eq (include "saturn.restartedBy" .) "kubernetes") -}}
 {{- if eq (include "saturn.restartedBy" .) "controller" -}}
@@ -54,7 +55,7 @@
 {{- end -}}
 {{- $tenants := dict -}}
 {{- range $tenant, $values := .Values.tenants -}}
-{{- $_ := set $tenants $tenant (pick $values "settings" "ingest") -}}
+{{- $_ := set $tenants $tenant (include "saturn.tenantSettings" $values | fromJson) -}}
 {{- $folder := printf "values/tenants/%s" $tenant -}}
 {{- range $namespace, $groups := $values.rules -}}
 {{- $_ := set $files (printf "%s/rules/_%s.yml" $folder (urlquery $namespace)) (toYaml (dict "namespace" $namespace "groups" $groups)) -}}
@@ -83,6 +84,8 @@
 {{- if and .enabled .rules.enabled }}{{ $_ := set $release "ruleSync" (dict "selector" .rules.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
 {{- if and .enabled .rules.enabled .rules.groupDefaults }}{{ $_ := set $release.ruleSync "groupDefaults" .rules.groupDefaults }}{{ end -}}
 {{- if and .enabled .dashboards.enabled }}{{ $_ := set $release "dashboardSync" (dict "selector" .dashboards.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
+{{- if .enabled }}{{ $_ := set $release "alertmanagerSync" (dict "selector" .alertmanagerConfigs.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
+{{- if and .enabled .alertmanagerConfigs.enabled }}{{ $_ := set $release "usesAlertmanagerConfigs" true }}{{ end -}}
 {{- range $namespace, $tenant := .rules.namespaceTenants -}}
 {{- if and $prefix (not (has $tenant (list $agentTenant (print $prefix $namespace)))) -}}
 {{- fail (printf "monitoring.rules.namespaceTenants sends the rules of %s to the tenant %s, but namespaceTenantPrefix sends its series to %s%s: remove the entry" $namespace $tenant $prefix $namespace) -}}
@@ -91,9 +94,19 @@
 {{- if $prefix }}{{ $_ := set $release "tenantPerNamespace" (dict "prefix" $prefix "trustedNamespaces" .trustedNamespaces) }}{{ end -}}
 {{- end -}}
 {{- $factor := dig "cluster" "replication_factor" .Values.replicationFactor (.Values.config | default dict) -}}
-{{- $_ := set $files "values/cluster.yml" (toYaml (dict "replication_factor" (int $factor) "defaults" .Values.tenantDefaults "tenants" $tenants "keys" $keys)) -}}
+{{- $_ := set $files "values/cluster.yml" (toYaml (dict "replication_factor" (int $factor) "defaults" (include "saturn.tenantSettings" .Values.tenantDefaults | fromJson) "tenants" $tenants "keys" $keys)) -}}
 {{- $_ := set $files "release.yml" (toYaml $release) -}}
 {{- toJson $files -}}
+{{- end -}}
+
+{{/* The values of a tenant that go into the cluster settings file, as JSON. */}}
+{{- define "saturn.tenantSettings" -}}
+{{- $values := . -}}
+{{- $settings := pick $values "settings" "ingest" -}}
+{{- range list "blockedQueries" "ruleSources" "agentConfigs" -}}
+{{- if get $values . }}{{ $_ := set $settings (snakecase .) (get $values .) }}{{ end -}}
+{{- end -}}
+{{- toJson $settings -}}
 {{- end -}}
 
 {{- define "saturn.generatesAgentKey" -}}

@@ -18,7 +18,15 @@
 {{- with .Values.preset -}}
 {{- $preset := get ($.Files.Get "files/presets.yaml" | fromYaml) . -}}
 {{- if eq (toJson $.Values.resources) `{"limits":{"memory":"4Gi"},"requests":{"cpu":"500m","memory":"2Gi"}}` }}{{ $_ := set $.Values "resources" $preset.resources }}{{ end -}}
-{{- if eq $.Values.storage.size "50Gi" }}{{ $_ := set $.Values.storage "size" $preset.size }}{{ end -}}
+{{- /* With --reuse-values, the size is the default of an earlier chart. */ -}}
+{{- if has $.Values.storage.size (list "" "50Gi") }}{{ $_ := set $.Values.storage "size" $preset.size }}{{ end -}}
+{{- end -}}
+{{- if not .Values.storage.size -}}
+{{- $_ := set .Values.storage "isDefault" true -}}
+{{- $_ := set .Values.storage "size" (.Files.Get "files/presets.yaml" | fromYaml).medium.size -}}
+{{- range dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "saturn.fullname" .)) -}}
+{{- $_ := set $.Values.storage "size" .spec.resources.requests.storage -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 

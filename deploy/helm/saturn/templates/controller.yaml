@@ -11,7 +11,9 @@
 {{- end }}
 {{- with .Values.monitoring }}
 {{- if and .enabled .dashboards.enabled }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "configmaps") "verbs" (list "list")) }}{{ end }}
-{{- if and .enabled (or .rules.enabled .dashboards.enabled) }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "events") "verbs" (list "create")) }}{{ end }}
+{{- if .enabled }}{{ $rules = append $rules (dict "apiGroups" (list "monitoring.coreos.com") "resources" (list "alertmanagerconfigs") "verbs" (list "list")) }}{{ end }}
+{{- if and .enabled .alertmanagerConfigs.enabled }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets" "configmaps") "verbs" (list "get")) }}{{ end }}
+{{- if .enabled }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "events") "verbs" (list "create")) }}{{ end }}
 {{- end }}
 apiVersion: v1
 kind: Secret

@@ -7,7 +7,7 @@
 {{- $rules := list (dict "apiGroups" (list "") "resources" (list "nodes" "pods" "services") "verbs" $read) (dict "apiGroups" (list "discovery.k8s.io") "resources" (list "endpointslices") "verbs" $read) (dict "nonResourceURLs" (list "/metrics") "verbs" (list "get")) }}
 {{- with $monitoring.monitors }}
 {{- if .enabled }}
-{{- $rules = append $rules (dict "apiGroups" (list "monitoring.coreos.com") "resources" (list "servicemonitors" "podmonitors" "probes" "scrapeconfigs" "alertmanagerconfigs") "verbs" (list "list")) }}
+{{- $rules = append $rules (dict "apiGroups" (list "monitoring.coreos.com") "resources" (list "servicemonitors" "podmonitors" "probes" "scrapeconfigs") "verbs" (list "list")) }}
 {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "events") "verbs" (list "create")) }}
 {{- if or .probes .scrapeConfigs }}{{ $rules = append $rules (dict "apiGroups" (list "networking.k8s.io") "resources" (list "ingresses") "verbs" $read) }}{{ end }}
 {{- if .scrapeConfigs }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "endpoints") "verbs" $read) }}{{ end }}

@@ -39,9 +39,10 @@ pub(super) fn key_changes() -> AdminRoutes {
         .parameters(&[
             text("id", "The ID of the key.").in_path(),
             choice("action", &["rotate", "revoke", "set", "put"], action).in_path(),
-            duration("overlap", "For `rotate`, how long the old secret stays valid."),
-            text("set", "For `set`, `NAME=VALUE`.").repeated(),
-            text("unset", "For `set`, a setting to reset.").repeated(),
+            duration("overlap", "How long the old secret stays valid."),
+            text("expires_at", "For `put`, the expiry time, or `never`."),
+            text("set", "For `set` and `put`, `NAME=VALUE`.").repeated(),
+            text("unset", "For `set` and `put`, a setting to reset.").repeated(),
             text("digest", "For `put`, the SHA-256 of the secret in Base64."),
             flag("dry_run", "For `put`, only reports whether the key would change."),
             NAME,

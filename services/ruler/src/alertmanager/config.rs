@@ -144,6 +144,11 @@ impl AlertmanagerConfig {
         Ok(Self { global, route, inhibit_rules, receivers, intervals, templates, files, warnings, redacted })
     }
 
+    /// Whether the key with a value in this line refers to a file.
+    pub fn refers_to_file(&self, key: &str, line: usize) -> bool {
+        self.files.iter().any(|(known, at)| known == key && *at == line)
+    }
+
     /// Returns one message for each key that refers to a file. The `templates` key is not among them, because
     /// all templates uploaded with the configuration apply.
     pub fn unsupported_features(&self) -> Vec<String> {

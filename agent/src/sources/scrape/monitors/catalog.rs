@@ -23,12 +23,10 @@ enum ObjectKind {
     PodMonitor,
     Probe,
     ScrapeConfig,
-    AlertmanagerConfig,
 }
 
 impl ObjectKind {
-    const ALL: [Self; 5] =
-        [Self::ServiceMonitor, Self::PodMonitor, Self::Probe, Self::ScrapeConfig, Self::AlertmanagerConfig];
+    const ALL: [Self; 4] = [Self::ServiceMonitor, Self::PodMonitor, Self::Probe, Self::ScrapeConfig];
 
     fn resource(self) -> &'static str {
         match self {
@@ -36,7 +34,6 @@ impl ObjectKind {
             Self::PodMonitor => "v1/podmonitors",
             Self::Probe => "v1/probes",
             Self::ScrapeConfig => "v1alpha1/scrapeconfigs",
-            Self::AlertmanagerConfig => "v1alpha1/alertmanagerconfigs",
         }
     }
 
@@ -45,7 +42,6 @@ impl ObjectKind {
             Self::ServiceMonitor | Self::PodMonitor => ignored_fields::of_monitor(spec),
             Self::Probe => ignored_fields::of_probe(spec),
             Self::ScrapeConfig => ignored_fields::of_scrape_config(spec),
-            Self::AlertmanagerConfig => BTreeSet::new(),
         }
     }
 
@@ -57,9 +53,6 @@ impl ObjectKind {
             Self::ScrapeConfig if !settings.scrape_configs => {
                 Some("Saturn scrapes ScrapeConfig objects only with agent.monitors.scrape_configs")
             }
-            Self::AlertmanagerConfig => Some(
-                "Saturn does not support AlertmanagerConfig objects: use the tenant's Alertmanager configuration",
-            ),
             _ => None,
         }
     }
@@ -197,7 +190,6 @@ async fn jobs_of(
             return [(name.clone(), standalone::scrape_config(settings, name, object, references).await)]
                 .into();
         }
-        ObjectKind::AlertmanagerConfig => return Definitions::new(),
     };
 
     let mut jobs = Definitions::new();

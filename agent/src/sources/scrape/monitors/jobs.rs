@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use anyhow::bail;
+use saturn_formats::kubernetes::snake_case;
 use serde_json::{Map, Value, json};
 
 use crate::client::scalar_string;
@@ -51,15 +52,6 @@ pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
 
 pub(super) fn text(value: &Value) -> Option<String> {
     Some(scalar_string(value)).filter(|text| !value.is_null() && !text.is_empty())
-}
-
-pub(super) fn snake_case(key: &str) -> String {
-    key.replace("NHCB", "Nhcb")
-        .chars()
-        .flat_map(|next| {
-            next.is_ascii_uppercase().then_some('_').into_iter().chain([next.to_ascii_lowercase()])
-        })
-        .collect()
 }
 
 impl MonitorKind {

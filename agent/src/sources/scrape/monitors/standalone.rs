@@ -1,9 +1,10 @@
 //! Converts Probe and ScrapeConfig objects to jobs, which have their own discoveries.
 
 use anyhow::{Context as _, bail, ensure};
+use saturn_formats::kubernetes::snake_case;
 use serde_json::{Map, Value, json};
 
-use super::jobs::{META, MonitorJob, copy_settings, items, keep_job_name, relabel_rule, snake_case, text};
+use super::jobs::{META, MonitorJob, copy_settings, items, keep_job_name, relabel_rule, text};
 use super::references::{References, is_http_key};
 use crate::client::scalar_string;
 use crate::config::agent::MonitorsConfig;
