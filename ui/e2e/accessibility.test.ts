@@ -29,6 +29,7 @@ const PAGES: [string, string][] = [
   ['cluster', 'cluster'],
   ['fleet', 'fleet'],
   ['usage', 'tenants'],
+  ['report', 'tenants/report'],
   ['rejections', 'tenants/rejections'],
   ['audit', 'tenants/audit'],
   ['series', 'tenants/series'],

@@ -220,7 +220,16 @@
   .tenant {
     display: none;
   }
-  @media (max-width: 820px) {
+  @media print {
+    .frame {
+      display: block;
+      min-height: 0;
+    }
+    main {
+      padding: 0;
+    }
+  }
+  @media screen and (max-width: 820px) {
     .tenant {
       display: block;
       margin-bottom: 8px;

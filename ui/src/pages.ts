@@ -72,6 +72,7 @@ export function shortcuts(): { path: string; name: string }[] {
   const operates = session.caller?.operates;
   const all = [
     { path: 'tenants/series', name: 'Cardinality', isAllowed: hasScope('read') },
+    { path: 'tenants/report', name: 'Report', isAllowed: hasScope('read') },
     { path: 'tenants/queries', name: 'Queries', isAllowed: canViewCluster() },
     { path: 'tenants/retention', name: 'Retention', isAllowed: operates },
     { path: 'tenants/keys', name: 'API keys', isAllowed: operates },

@@ -6,9 +6,9 @@ export type CsvCell = string | number | null | undefined;
 function formatCell(cell: CsvCell): string {
   if (typeof cell === 'number') return String(cell);
 
-  // Spreadsheets run text with these first characters as a formula, unless an apostrophe precedes it.
+  // Spreadsheets run text with these first characters as a formula, and read 007 as 7, unless an apostrophe precedes it.
   const text = String(cell ?? '');
-  const safe = /^\s*[=+\-@]|^[\t\r]/.test(text) ? `'${text}` : text;
+  const safe = /^\s*[=+\-@]|^[\t\r]|^0\d+$/.test(text) ? `'${text}` : text;
   return /[",;\r\n]/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 

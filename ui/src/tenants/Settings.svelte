@@ -14,7 +14,9 @@
   const path = $derived(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`);
   let settings = $state.raw<TenantSettingReport[]>([]);
   const shown = $derived(
-    settings.filter(({ name }) => /^(retention|quantile_sketches)/.test(name) === isRetention),
+    settings.filter(
+      ({ name }) => /^(retention|archive_retention|quantile_sketches)/.test(name) === isRetention,
+    ),
   );
   let errorMessage = $state('');
 

@@ -1,4 +1,4 @@
-<!-- Tenants page, with tabs for usage, rejected writes, cardinality, cost, queries, settings, API keys and the audit log. -->
+<!-- Tenants page, with tabs for usage, reports, rejected writes, cardinality, cost, queries, settings, API keys and the audit log. -->
 <script lang="ts">
   import Tabs, { currentTab } from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';
@@ -12,11 +12,13 @@
   import Limits from './Limits.svelte';
   import Queries from './Queries.svelte';
   import Rejections from './Rejections.svelte';
+  import Report from './Report.svelte';
   import Retention from './Retention.svelte';
   import Usage from './Usage.svelte';
 
   const tabs = $derived([
     { path: '', name: 'Usage', content: Usage },
+    { path: 'report', name: 'Report', content: Report },
     { path: 'rejections', name: 'Rejections', content: Rejections },
     { path: 'series', name: 'Cardinality', content: Cardinality },
     { path: 'cost', name: 'Cost', content: Cost },

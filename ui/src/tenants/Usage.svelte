@@ -1,4 +1,4 @@
-<!-- Usage tab: graphs of the current tenant's samples, series and queries. -->
+<!-- Usage tab: graphs of the current tenant's samples, series and queries, and the usage of its groups. -->
 <script lang="ts">
   import type { UsageReport } from '#api';
   import { describeError } from '../api/client';
@@ -8,8 +8,10 @@
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { time, zoom } from '../time.svelte';
+  import GroupLimit from './GroupLimit.svelte';
   import RecentRejections from './RecentRejections.svelte';
-  import { sumRejections, formatRejections, STEP_MIN, fetchUsage } from './usage';
+  import { sumRejections, formatRejections, STEP_MIN, fetchTotals, fetchUsage } from './usage';
+  import UsageTable from './UsageTable.svelte';
 
   const POINTS = 60;
   const result = $derived.by(async () => {
@@ -22,7 +24,9 @@
     const begun = data.filter(({ from }) => Date.parse(from) / 1000 < recorded);
     const endOf = ({ until }: UsageReport) =>
       Math.min(Date.parse(until) / 1000, begun.length ? recorded : Infinity);
-    return { usage: begun.length ? begun : data, step, endOf };
+    const label = data[0]?.usageLabel;
+    const groups = label ? (await fetchTotals(range, label)).data : [];
+    return { usage: begun.length ? begun : data, step, endOf, label, groups };
   });
 
   type UsageMetric = (usage: UsageReport) => number;
@@ -80,6 +84,11 @@
         </section>
       {/each}
     </div>
+    {#if result.groups.length}
+      <UsageTable title="Usage by {result.label}" rows={result.groups}>
+        {#snippet limit({ group })}{#if group}<GroupLimit {group} />{/if}{/snippet}
+      </UsageTable>
+    {/if}
   {/if}
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>

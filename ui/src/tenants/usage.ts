@@ -10,8 +10,14 @@ export function fetchUsage(
   path: string,
   { start, end }: TimeRange,
   step: number,
+  by?: string,
 ): Promise<ApiResponse<UsageReport[]>> {
-  return get(path, { start, end, step });
+  return get(path, { start, end, step, by });
+}
+
+/** The current tenant's usage in a whole range: in one row, or in one for each value of a label. */
+export function fetchTotals(range: TimeRange, by?: string): Promise<ApiResponse<UsageReport[]>> {
+  return fetchUsage('api/v1/usage', range, Math.max(STEP_MIN, Math.ceil(range.end - range.start)), by);
 }
 
 /** Sums the rejections of all steps by limit. */
