@@ -123,7 +123,7 @@ pub(super) fn series_deletion() -> AdminRoutes {
         "/api/v1/admin/tsdb/delete_series",
         "Deletes samples of the tenant on all replicas.",
     )
-    .manual("operate/retention.md#delete-series")
+    .manual("operate/deletion.md#delete-series")
     .parameters(&[
         text("match[]", "A series selector.").required().repeated(),
         time("start", "The first sample to delete."),
