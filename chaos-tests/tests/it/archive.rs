@@ -5,6 +5,7 @@ mod more_shards;
 mod restores;
 mod system;
 mod tenant_deletion;
+mod tenant_retention;
 
 use std::path::Path;
 use std::time::Duration;

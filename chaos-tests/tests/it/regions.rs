@@ -1,6 +1,7 @@
 //! Tests of several regions: the global view, rules across tenants and regions, standbys and failover.
 
 mod access;
+mod erasure;
 mod handover;
 mod history;
 mod holders;

@@ -1,5 +1,6 @@
 //! Tests long-term retention and downsampling.
 
+mod aliases;
 mod consent;
 mod downsampled_windows;
 pub(crate) mod downsampling;

@@ -35,6 +35,7 @@ mod storage;
 mod summary;
 mod tenants;
 mod traffic;
+mod usage;
 mod viewers;
 mod years;
 
@@ -105,6 +106,8 @@ enum Benchmark {
     Tenants(tenants::Options),
     /// Bytes between three replicas for each sample.
     Traffic(traffic::Options),
+    /// CPU time of usage by label, and latency of its monthly report.
+    Usage(usage::Options),
     /// Latency of a dashboard with many viewers, compared with VictoriaMetrics.
     Viewers(viewers::Options),
     /// Latency of dashboards of up to a year, compared with VictoriaMetrics.
@@ -144,6 +147,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Summary(options) => summary::execute(options),
         Benchmark::Tenants(options) => tenants::execute(options),
         Benchmark::Traffic(options) => traffic::execute(options),
+        Benchmark::Usage(options) => usage::execute(options),
         Benchmark::Viewers(options) => viewers::execute(options),
         Benchmark::Years(options) => years::execute(options),
     }

@@ -317,6 +317,7 @@ fn all_built_in_alerts_query_the_tenants_of_the_namespaces() -> Result<()> {
 #[test]
 fn presets_and_the_global_registry_apply_unless_overridden() -> Result<()> {
     for (values, expected) in [
+        ("preset=", "storage: 600Gi"),
         ("preset=large", "storage: 3Ti"),
         ("service.ipFamilyPolicy=PreferDualStack", "ipFamilyPolicy: PreferDualStack"),
         ("preset=large,storage.size=1Ti", "storage: 1Ti"),

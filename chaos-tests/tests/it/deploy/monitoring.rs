@@ -152,7 +152,7 @@ fn reference(exposition: &str) -> String {
 # Metrics
 
 Each node exposes these metrics at `/metrics`. Metrics for the archive, certificates, rules, tenants and [Kafka](../ingest/kafka.md) appear only when
-the feature is in use. The [agent](../agent/configuration.md) and [tenant usage](../concepts/multi-tenancy.md#usage) have separate metrics.
+the feature is in use. The [agent](../agent/configuration.md) and [tenant usage](../operate/usage.md) have separate metrics.
 
 | Metric | Type | Description |
 |---|---|---|

@@ -31,11 +31,12 @@ async fn a_report_counts_exactly_its_range() -> Result<()> {
     };
 
     let month = last_month.strftime("%Y-%m");
-    for (zone, expected) in
-        [("UTC", ",'-shop,3600,120,720,0,0,0,0,0"), ("Asia/Kolkata", ",'-shop,6900,120,1380,0,0,0,0,0")]
-    {
+    for (zone, expected) in [("UTC", ",'-shop,3600,120,720,"), ("Asia/Kolkata", ",'-shop,6900,120,1380,")] {
         let csv = usage(&format!("--month {month} --time-zone {zone} -o csv"))?;
-        ensure!(csv.lines().count() == 2 && csv.trim_end().ends_with(expected), "{zone}: {csv}");
+        ensure!(
+            csv.lines().count() == 2 && csv.contains(expected) && csv.ends_with(",0,0,0,0,0\n"),
+            "{zone}: {csv}"
+        );
     }
 
     let start = (start_ms + 7 * MINUTE_MS) / 1000;

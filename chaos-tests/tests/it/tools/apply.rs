@@ -229,3 +229,66 @@ async fn mistakes_and_moves_delete_nothing() -> Result<()> {
     ensure!(has("queue")?);
     cluster.finish().await
 }
+
+#[tokio::test]
+async fn declared_keys_overlap_and_other_tenant_objects_are_pruned() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let ctl = |command: &str| cluster.saturnctl(0, &Vec::from_iter(command.split(' ')));
+    let apply = |text: &str| {
+        std::fs::write(cluster.dir().join("cluster.yml"), text)?;
+        let command = format!("apply {}/cluster.yml --prune", cluster.dir().display());
+        let made = ctl(&command)?;
+        ensure!(ctl(&command)?.starts_with("0 changes"), "a second run changes more: {text}");
+        Ok(made)
+    };
+    let declare = |key: &str, more: &str| {
+        std::fs::write(cluster.dir().join("k.key"), key)?;
+        apply(&format!("keys: {{k: {{file: k.key, scopes: [write], tenants: [shop], {more}}}}}"))
+    };
+    let accepted = async |keys: [&String; 3]| {
+        let mut accepted = Vec::new();
+        for key in keys {
+            let series = [Series::new(&[("__name__", "orders")], &[(now_ms(), 1.0)])];
+            accepted.push(
+                Endpoint::plain(&cluster.url(0)).with_key(key.trim()).write(&series).await?.status == 204,
+            );
+        }
+        anyhow::Ok(accepted)
+    };
+
+    let (first, second) = (ctl("key generate")?, ctl("key generate")?);
+    let same_id = format!("{}_{}", second.rsplit_once('_').context("a key")?.0, "7".repeat(64));
+    let keys = [&first, &second, &same_id];
+    declare(&first, "expires: 2100-01-31, settings: {write_rate_max: 500}")?;
+    let listed = ctl("key ls -o json")?;
+    ensure!(listed.contains("2100-01-31T00:00:00") && listed.contains("write_rate_max"), "{listed}");
+    declare(&first, "expires: never, settings: {}")?;
+    ensure!(!ctl("key ls -o json")?.contains("write_rate_max"));
+
+    ensure!(declare(&second, "")?.contains("after 24h") && accepted(keys).await? == [true, true, false]);
+    declare(&first, "")?;
+    ensure!(ctl("key ls -o json")?.matches(r#""expires": null"#).count() == 1, "a revert ends the overlap");
+    declare(&second, "overlap: 0s")?;
+    ensure!(accepted(keys).await? == [false, true, false]);
+    declare(&same_id, "")?;
+    ensure!(accepted(keys).await? == [false, true, true]);
+
+    ctl("tenant block-query --tenant shop up --reason by-hand")?;
+    let objects = "
+tenants:
+  shop:
+    blocked_queries: [{query: 'sum( orders )', reason: slow}, {regex: legacy_.*, reason: gone}]
+    rule_sources: ['~team-*']
+    agent_configs: {db: {labels: {role: db}, at_once: true, config: {global: {scrape_interval: 30s}}}}";
+    ensure!(apply(objects)?.contains("5 changes made") && accepted(keys).await? == [false; 3]);
+    ensure!(format!("{:#}", ctl("query instant sum(orders) --tenant shop").unwrap_err()).contains("slow"));
+    ensure!(ctl("tenant rule-sources shop")?.contains("~team-*"));
+    ensure!(ctl("agents config get db --tenant shop")? == "global:\n  scrape_interval: 30s\n");
+    ensure!(apply(&objects.replace("role: db", "role: sql"))?.starts_with("update agent configuration db"));
+
+    ensure!(apply("tenants: {shop: {}}")?.contains("4 changes made"));
+    let shown = ctl("tenant show shop")?;
+    ensure!(shown.contains("by-hand") && !shown.contains("legacy"), "{shown}");
+    ensure!(!ctl("agents config ls --tenant shop")?.contains("db@"));
+    cluster.finish().await
+}

@@ -130,7 +130,7 @@ async fn run_migration_guide(from: &str, before: &str, after: &str) -> Result<()
     run_pages(&format!("\n```sh\n{common}{before}```\n{page}\n```sh\nset -x\n{after}```\n")).await
 }
 
-async fn run_pages(pages: &str) -> Result<()> {
+pub(super) async fn run_pages(pages: &str) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let binaries = SaturnBinaries::locate();
     std::fs::create_dir(dir.path().join("bin"))?;

@@ -92,6 +92,11 @@ async fn the_typed_query_is_the_one_that_runs() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn teams_have_their_own_limits_and_a_monthly_report_prints() -> Result<()> {
+    run_on_empty_node("report").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forms_keep_their_input_and_submit_once() -> Result<()> {
     run_on_empty_node("forms").await
 }

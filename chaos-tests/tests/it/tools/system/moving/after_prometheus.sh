@@ -9,7 +9,8 @@ grep '^ *route: ' stored.yml
 saturnctl alerts config load stored.yml --tenant other
 saturnctl alerts config get --tenant other | cmp - stored.yml
 sed 's/api_url: /api_url_file: /' alertmanager.yml > with-file.yml
-refuses 'api_url_file refers to a file' saturnctl alerts config check with-file.yml
+saturnctl alerts config check with-file.yml
+refuses 'api_url_file: cannot read' saturnctl alerts config load with-file.yml
 refuses 'has no Alertmanager configuration' saturnctl alerts config get --tenant nobody
 
 refuses 'both define the group web/web' saturnctl rules load web.yml rules/web.yml --namespace web
