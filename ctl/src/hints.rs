@@ -106,7 +106,7 @@ mod tests {
             let command = words.fold(crate::Cli::command(), |parent, word| {
                 parent.find_subcommand(word).expect(word).clone()
             });
-            assert!(!command.has_subcommands() || suggestion.starts_with("--"), "{suggestion}");
+            assert!(!command.is_subcommand_required_set() || suggestion.starts_with("--"), "{suggestion}");
         }
     }
 }

@@ -410,7 +410,10 @@ mod tests {
     fn commands(parent: &str, command: &clap::Command, found: &mut Vec<(String, clap::Command)>) {
         for child in command.get_subcommands().filter(|child| child.get_name() != "help") {
             let path = format!("{parent} {}", child.get_name());
-            commands(&path, child, found);
+            // The subcommands of `ring plan` are the commands that it previews.
+            if child.get_name() != "plan" {
+                commands(&path, child, found);
+            }
             if !child.is_subcommand_required_set() {
                 found.push((path, child.clone()));
             }

@@ -7,6 +7,8 @@ const SLO = `
 version: prometheus/v1
 service: shop
 slos: [{name: up, objective: 99, sli: {raw: {error_ratio_query: 'avg_over_time(failing[{{.window}}])'}}}]`;
+/** More than the shards allow together, each of which enforces its share of a limit. */
+const MORE_SERIES = Array.from({ length: 500 }, (_, n) => `more{team="search",n="${n}"} 1\n`).join('');
 
 test('teams have their own usage and limits, and a month prints', { timeout: 240_000 }, async () => {
   const tenant = (await apiData('/-/whoami')).defaultTenant;
@@ -28,9 +30,7 @@ test('teams have their own usage and limits, and a month prints', { timeout: 240
   await type(teams.getByLabel('Series limit'), '2');
   await page.keyboard.press('Enter');
   await teams.getByRole('row', { name: /^search 2 2 .* 2 Edit/ }).waitFor();
-  await expect(api('import/prometheus', 'orders{team="search",n="3"} 1\n')).rejects.toThrow(
-    /series_per_group_max/,
-  );
+  await expect(api('import/prometheus', MORE_SERIES)).rejects.toThrow(/series_per_group_max/);
   await api('import/prometheus', 'orders{team="checkout"} 1\n');
 
   await open('tenants/report');

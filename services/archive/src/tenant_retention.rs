@@ -27,8 +27,10 @@ pub struct TenantRetention {
 struct Progress {
     /// The end of the last object of those releases.
     upgraded_ms: i64,
-    /// The times whose samples have a deletion.
+    /// The times whose samples are known to be gone.
     expired: BTreeMap<TenantId, Range<i64>>,
+    /// From the first deletion of further samples until the next check for them.
+    attempts_ms: Option<Range<i64>>,
 }
 
 impl Progress {
@@ -39,6 +41,7 @@ impl Progress {
         Self {
             upgraded_ms: earlier.map(|(span, _)| span.end.0).max().unwrap_or(i64::MIN),
             expired: BTreeMap::new(),
+            attempts_ms: None,
         }
     }
 
@@ -47,7 +50,7 @@ impl Progress {
         let before = std::mem::take(&mut self.expired);
         let mut selections = Vec::new();
         for (tenant, retention) in retentions {
-            // The nodes have dropped these days, so they do not upload them again.
+            // By then, the nodes have normally dropped these days.
             let kept_ms = retention.period_ms.saturating_add(DELETION_MARGIN_MS);
             let end = now_ms.saturating_sub_unsigned(kept_ms).div_euclid(DAY_MS).saturating_mul(DAY_MS);
             let start = if retention.is_explicit { i64::MIN } else { self.upgraded_ms };
@@ -69,6 +72,9 @@ impl Progress {
 
 impl<G: ShardGroup> Archiver<'_, G> {
     /// Records a deletion of the samples that have newly expired. The round then rewrites their objects.
+    ///
+    /// A rewrite adds what the node has, and after a change of retention that can still be these samples. So the deletion is
+    /// repeated, with growing pauses, until no object has them.
     pub(crate) async fn expire_tenants(&mut self) -> Result<()> {
         let stored = self
             .group
@@ -77,7 +83,11 @@ impl<G: ShardGroup> Archiver<'_, G> {
             .map(|(_, value)| serde_json::from_slice(&value))
             .transpose()?;
         let before = stored.unwrap_or_else(|| Progress::new(&self.index));
-        let mut progress = before.clone();
+        let now_ms = self.round.now_ms;
+        if before.attempts_ms.as_ref().is_some_and(|attempts| attempts.contains(&now_ms)) {
+            return Ok(());
+        }
+        let mut progress = Progress { attempts_ms: None, ..before.clone() };
         let selections = progress.advance(&self.round.tenant_retentions, self.round.retention_ms);
         if progress == before {
             return Ok(());
@@ -92,6 +102,12 @@ impl<G: ShardGroup> Archiver<'_, G> {
             if !overlapping.is_empty() && self.may_contain(object, overlapping).await? {
                 affected.insert(object.revision);
             }
+        }
+
+        if !affected.is_empty() {
+            let first_ms = before.attempts_ms.as_ref().map_or(now_ms, |attempts| attempts.start.min(now_ms));
+            let attempts_ms = Some(first_ms..now_ms + (now_ms - first_ms).min(DAY_MS));
+            progress = Progress { attempts_ms, ..before };
         }
 
         let mut index = self.index.clone();
@@ -116,7 +132,7 @@ mod tests {
     #[test]
     fn each_day_expires_once_and_earlier_releases_keep_theirs() {
         let shop = TenantId::new("shop").expect("valid");
-        let mut progress = Progress { upgraded_ms: 50 * DAY_MS, expired: BTreeMap::new() };
+        let mut progress = Progress { upgraded_ms: 50 * DAY_MS, expired: BTreeMap::new(), attempts_ms: None };
         let mut days = |period_days: u64, is_explicit, today: i64| {
             let retention = TenantRetention { period_ms: period_days * DAY_MS.unsigned_abs(), is_explicit };
             let expired = progress.advance(&[(shop.clone(), retention)].into(), today * DAY_MS + 5).pop()?;

@@ -37,11 +37,13 @@ async fn samples_leave_the_archive_with_the_retention_of_their_tenant() -> Resul
         })
         .await
     };
-    until_archive_has(2 * each).await?;
+    // The last day is within the margin after the retention.
+    let kept = each / 3;
+    until_archive_has(2 * each + kept).await?;
 
     let refusal = format!("{:#}", set("--tenant archived archive_retention=2d").unwrap_err());
     ensure!(refusal.contains("--yes"), "{refusal}");
     set("--tenant archived archive_retention=2d --yes")?;
-    until_archive_has(each).await?;
+    until_archive_has(each + 2 * kept).await?;
     cluster.finish().await
 }

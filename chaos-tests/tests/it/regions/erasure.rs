@@ -19,6 +19,7 @@ async fn start_region(name: &str, nodes: usize, bucket: &Path) -> Result<Cluster
     let extra_args = vec![
         format!("--cluster.region={name}"),
         "--cluster.shards=2".to_owned(),
+        "--web.enable-admin-api".to_owned(),
         format!("--archive.url={}", bucket.display()),
     ];
     let mut options = ClusterOptions { nodes, extra_args, ..options() };
@@ -111,7 +112,7 @@ async fn an_erased_customer_is_in_no_file_of_any_region() -> Result<()> {
     // Compression hides the name in a bucket, so its contents are restored.
     for bucket in &buckets {
         let restored = start_region("check", 1, bucket.path()).await?;
-        ctl(&restored, "archive restore --read-only")?;
+        ctl(&restored, "archive restore --read-only --yes")?;
         ensure!(ctl(&restored, "labels customer --tenant shop --last 10d")? == "other\n");
         ensure!(files_with_customer(restored.dir())?.is_empty());
         restored.finish().await?;

@@ -12,9 +12,11 @@ const HOUR_MS: i64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_names_have_the_whole_history() -> Result<()> {
+    let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let intervals = vec![("maintenance", Duration::from_secs(1))];
     let cluster =
-        Cluster::start_with(ClusterOptions { nodes: 1, intervals, ..ClusterOptions::default() }).await?;
+        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, intervals, ..ClusterOptions::default() })
+            .await?;
     let ctl = |command: &str| cluster.saturnctl(0, &Vec::from_iter(command.split(' ')));
     ctl("tenant set --all retention=3d")?;
     let [renamed, plain] = ["renamed", "plain"].map(|tenant| cluster.endpoint(0, tenant));

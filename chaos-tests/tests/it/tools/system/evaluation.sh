@@ -157,6 +157,6 @@ node 4
 within 60 is_ready 4
 export SATURN_ADDRESS=https://127.0.0.1:9094
 exits 4 saturnctl archive restore --read-only --at "$saved_at"
-saturnctl archive restore --read-only
+saturnctl archive restore --read-only --yes
 prints '^globex$' saturnctl labels customer --tenant payments
 has_no_customer said data4
