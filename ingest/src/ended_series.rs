@@ -10,7 +10,7 @@ use std::time::Duration;
 use saturn_aggregation::{AggregationRules, InputStorage};
 use saturn_cluster::{Engine, NodeContext};
 use saturn_formats::decoders::IngestSettings;
-use saturn_model::{Labels, Matcher, TenantId};
+use saturn_model::{Labels, Matcher, TenantId, decode_label_pairs};
 use saturn_ring::TenantConfigs;
 
 use crate::pipeline::relabel_series;
@@ -55,10 +55,28 @@ fn deactivate(engine: &Engine, before: &TenantConfigs, after: &TenantConfigs, te
     }
 }
 
+/// A node restores its series as active ones, and does not know the former rules.
+fn deactivate_dropped(engine: &Engine, configs: &TenantConfigs) {
+    for tenant in engine.tenants_in_memory() {
+        let Some(rules) = Rules::of(configs, &tenant) else { continue };
+        if !(rules.0.metric_relabel_configs.is_empty() && rules.1.all().is_empty()) {
+            let count = |encoded: &str| decode_label_pairs(encoded).count();
+            let is_dropped = |labels: &Labels| {
+                rules.apply(labels).is_none_or(|stored| count(&stored) < count(labels.as_encoded()))
+            };
+            engine.deactivate_series(&tenant, &is_dropped);
+        }
+    }
+}
+
 /// Never returns.
 pub(crate) async fn follow_settings(node: &NodeContext) {
     let serving = node.state.until_serving().await;
     let mut known = serving.coordinator.tenants();
+    let (engine, configs) = (serving.engine.clone(), Arc::clone(&known));
+    // A failure only leaves the series to become idle.
+    let _ = tokio::task::spawn_blocking(move || deactivate_dropped(&engine, &configs)).await;
+
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let after = serving.coordinator.tenants();
@@ -77,7 +95,6 @@ pub(crate) async fn follow_settings(node: &NodeContext) {
         let engine = serving.engine.clone();
         let run = move || deactivate(&engine, &before, &after, &tenants);
         let again = run.clone();
-        // A failure only leaves the series to become idle.
         let _ = tokio::task::spawn_blocking(run).await;
         tokio::spawn(async move {
             tokio::time::sleep(IN_FLIGHT_TIME).await;

@@ -8,6 +8,7 @@ use prost::Message;
 use saturn_cluster::families::{Backup, EntryKind, KeyFamily, Quota, Standby, family};
 use saturn_cluster::{NodeContext, ServiceCall, ServiceError, ServiceResult, Services};
 use saturn_model::TenantId;
+use saturn_model::{ErasedSeries, ShardId};
 
 use crate::batch_builder::evict_idle_fingerprints;
 use crate::deltas::journal;
@@ -24,6 +25,11 @@ const ENTRIES: [KeyFamily; 3] = [
 ];
 
 impl Ingest {
+    /// Stops the aggregation rules of a shard from writing erased series.
+    pub async fn erase_aggregates(&self, shard: ShardId, series: &ErasedSeries) {
+        self.aggregator.led.erase(shard, series).await;
+    }
+
     /// Lets the write path handle the requests of other nodes.
     pub fn register(&self, services: &Services) {
         services.declare(&ENTRIES);

@@ -18,6 +18,7 @@ use saturn_cluster::{
     ClusterError, Json, LeaderTask, Leadership, NodeContext, Service, ServiceCall, ServiceError,
     ServiceResult, Serving, ShardPosition, encode_json,
 };
+use saturn_ingest::Ingest;
 use saturn_model::{ErasedSeries, ShardId, TenantId};
 use saturn_query_frontend::StoredSeries;
 use saturn_regions::Replicator;
@@ -54,6 +55,7 @@ pub(crate) enum ErasureRequest {
 pub(crate) struct Eraser {
     pub(crate) node: NodeContext,
     pub(crate) replicator: Arc<Replicator>,
+    pub(crate) ingest: Ingest,
     pub(crate) archiver: Option<Arc<Archiver>>,
     /// Held while the node rewrites its files.
     pub(crate) purging: tokio::sync::Mutex<()>,
@@ -171,6 +173,7 @@ pub(crate) async fn handle(
         ErasureRequest::Begin(erasure) => encode_json(&record::add(&open_store().await?, &erasure).await?),
         ErasureRequest::List(tenant) => encode_json(&record::all(&open_store().await?, tenant.as_ref())?),
         ErasureRequest::Entries(series) => {
+            eraser.ingest.erase_aggregates(call.leadership()?.shard, &series).await;
             encode_json(&cluster.erase_entries(call.leadership()?, &series).await?)
         }
         ErasureRequest::Position => encode_json(&cluster.shard_position(call.leadership()?).await?),

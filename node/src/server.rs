@@ -185,6 +185,7 @@ fn cluster_options(config: &Config, moves_rate: MovesRate) -> ClusterOptions {
         tenant_flags: config.tenants.flags.clone(),
         parsers: saturn_cluster::SettingParsers {
             selector: |text| saturn_promql::parse_selector(text).map_err(|error| error.to_string()),
+            label_filter: |text| saturn_promql::parse_label_filter(text).map_err(|error| error.to_string()),
             retained_inputs: saturn_ingest::retained_inputs,
         },
     }

@@ -134,6 +134,7 @@ impl NodeServices {
         let eraser = Arc::new(Eraser {
             node: context.clone(),
             replicator: Arc::clone(&admin.replicator),
+            ingest: ingest.clone(),
             archiver: archiver.clone(),
             purging: Default::default(),
         });

@@ -62,6 +62,7 @@ pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, MemberChange, MemberError,
     REPLICATION_FACTORS, SAFE_DEFAULTS_VERSION,
 };
+pub use records::concealing::conceal_erased;
 pub use records::missing::{
     ALL_TIME, HEALING_VERSION, LossCause, MissingChange, MissingRange, MissingRanges, TimeRanges,
 };

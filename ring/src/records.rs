@@ -4,6 +4,7 @@
 pub(crate) mod api_keys;
 pub(crate) mod archive_index;
 pub(crate) mod cluster_meta;
+pub(crate) mod concealing;
 mod handover;
 pub(crate) mod json_only;
 pub(crate) mod missing;

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use parking_lot::Mutex;
 use saturn_proto::peer::FounderRequest;
 use saturn_replication::{PersistGuard, PlacementHandle};
 use saturn_ring::{
@@ -43,7 +42,8 @@ pub(crate) async fn establish(
     check_shard_count(&placement, context)?;
     let announce = GossipRequest::SetPlacement(placement.cluster, placement.version);
     context.gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
-    let file = Mutex::new(context.data.placement_file());
+    let file = Arc::clone(&context.data.placement_writer);
+    *file.lock() = context.data.placement_file();
     let (engine, me) = (engine.clone(), context.me.id.clone());
     let losses = Arc::clone(&context.data.losses);
     // A salvage may have taken the storage back to before some deletions.

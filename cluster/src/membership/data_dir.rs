@@ -90,6 +90,8 @@ pub struct DataDir {
     /// The generation of the directory: another directory under the same name has none of its data.
     pub generation: Generation,
     pub(crate) losses: Arc<LocalLosses>,
+    /// Writes the placement while the node serves.
+    pub(crate) placement_writer: Arc<Mutex<PlacementFile>>,
     /// The encryption of its files.
     pub encryption: Encryption,
     /// The data key, if it is encrypted.
@@ -132,7 +134,9 @@ impl DataDir {
         super::migrations::run(path, &encryption)?;
         let losses = Arc::new(LocalLosses::open(path, id, encryption.clone())?);
         let key_store = key_store.map(|store| Arc::new(Mutex::new(store)));
-        let mut data = Self { path: path.to_owned(), generation, losses, encryption, key_store };
+        let placement_writer = Arc::new(Mutex::new(PlacementFile::new(path, encryption.clone())));
+        let mut data =
+            Self { path: path.to_owned(), generation, losses, placement_writer, encryption, key_store };
         data.install_next_raft_log()?;
         if data.losses.former() == Some(data.generation) {
             remove(&data.raft_path())?;

@@ -22,6 +22,7 @@ pub(super) const LOG: &str = "placement.log";
 const LOG_BYTES_MIN: usize = 256 << 10;
 
 /// The placement files of a data directory.
+#[derive(Debug)]
 pub(crate) struct PlacementFile {
     dir: PathBuf,
     encryption: Encryption,
@@ -29,6 +30,7 @@ pub(crate) struct PlacementFile {
     log: Option<OpenLog>,
 }
 
+#[derive(Debug)]
 struct OpenLog {
     file: Option<fs::File>,
     /// The version of the member list that was written last.
@@ -75,6 +77,11 @@ impl PlacementFile {
         remove(&self.dir.join(LOG))?;
         self.log = Some(OpenLog { file: None, version: placement.version, bytes_left });
         Ok(())
+    }
+
+    /// Removes the earlier placements from the files.
+    pub(crate) fn compact(&mut self) -> anyhow::Result<()> {
+        self.load()?.map_or(Ok(()), |placement| self.replace(&placement))
     }
 
     /// Makes a placement durable that follows the one which was written last.

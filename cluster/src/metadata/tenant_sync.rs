@@ -81,6 +81,8 @@ pub fn per_shard_limit(series: u64, shards: u64) -> u64 {
 pub struct SettingParsers {
     /// Parses a PromQL series selector.
     pub selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    /// Parses one whose matchers may all match the empty string.
+    pub label_filter: fn(&str) -> Result<Vec<Matcher>, String>,
     /// Finds the series that ingest settings retain for a short time, each selector with that time.
     pub retained_inputs: fn(&str) -> Vec<RetainedInput>,
 }
@@ -141,7 +143,7 @@ pub(crate) fn usage_label_of(
     parsers: SettingParsers,
 ) -> Option<UsageLabel> {
     let setting = TenantSetting::by_name(SERIES_PER_GROUP_MAX).expect("it is in the table");
-    let parsed = |(selector, limit)| Some(((parsers.selector)(selector).ok()?, limit));
+    let parsed = |(selector, limit)| Some(((parsers.label_filter)(selector).ok()?, limit));
     let name = configs.usage_label(tenant)?;
     // An override is for another label if the default one has changed since.
     let is_for_label =

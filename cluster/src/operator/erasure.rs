@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use saturn_model::{ErasedSeries, ShardId};
-use saturn_ring::{Epoch, NodeId, SAFE_DEFAULTS_VERSION};
+use saturn_ring::{Epoch, NodeId, SAFE_DEFAULTS_VERSION, conceal_erased};
 use serde::{Deserialize, Serialize};
 
 use crate::handle::{Cluster, ClusterError};
@@ -63,12 +63,26 @@ impl Cluster {
         let engine = self.serving()?.handles.replica.engine.clone();
         let (placement, groups) = (leader_client.placement.load(), &leader_client.groups);
 
+        let erasures = series.selections();
+        let replication = placement.tenants.replication(&series.tenant);
+        ensure!(
+            replication.is_none_or(|state| state.concealing(&erasures) == *state),
+            "it has not learned that earlier deletions are concealed"
+        );
+
         let applied = groups.applied();
         let mut abandoned = Vec::new();
         for (shard, position) in (0..).map(ShardId).zip(positions) {
             let record = placement.record(shard).filter(|record| record.epoch >= position.epoch);
             let record =
                 record.with_context(|| format!("it has not learned of the deletion in shard {shard}"))?;
+            ensure!(
+                !record
+                    .deletions
+                    .iter()
+                    .any(|deletion| conceal_erased(&mut deletion.selections.clone(), &erasures)),
+                "an earlier deletion of the series waits for a replica of shard {shard}"
+            );
             ensure!(
                 record.is_writer(self.id()) || !engine.holds_shard(shard),
                 "it has not dropped its former copy of shard {shard}"
@@ -94,6 +108,7 @@ impl Cluster {
 
         let data = self.0.node.data.clone();
         let cleaning = tokio::task::spawn_blocking(move || {
+            data.placement_writer.lock().compact()?;
             engine.clean_tombstones()?;
             ensure!(!engine.has_tombstones(), "some deleted samples cannot be compacted yet");
             match data.set_aside_paths()?.first() {

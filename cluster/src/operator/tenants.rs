@@ -246,7 +246,7 @@ impl Cluster {
         }
 
         for name in changes.keys().filter(|name| !name.starts_with(USAGE_LABEL)) {
-            let Some((_, selector)) = split_selector(name) else { continue };
+            let Some((setting, selector)) = split_selector(name) else { continue };
             if tenant.is_none() {
                 let text = format!(
                     "invalid setting {}: a selector can be used only for a single tenant",
@@ -254,7 +254,9 @@ impl Cluster {
                 );
                 return Err(ClusterError::Invalid(text));
             }
-            (self.0.options.parsers.selector)(selector)
+            let parsers = self.0.options.parsers;
+            let parse = if setting == SERIES_PER_GROUP_MAX { parsers.label_filter } else { parsers.selector };
+            parse(selector)
                 .map_err(|error| ClusterError::Invalid(format!("invalid selector in {name}: {error}")))?;
         }
         if is_changed(USAGE_LABEL) || is_changed(SERIES_PER_GROUP_MAX) {
@@ -280,7 +282,7 @@ impl Cluster {
         }
 
         for (selector, _) in configs.group_limits(tenant) {
-            let matchers = (self.0.options.parsers.selector)(selector).unwrap_or_default();
+            let matchers = (self.0.options.parsers.label_filter)(selector).unwrap_or_default();
             if matchers.iter().any(|matcher| Some(matcher.name()) != label) {
                 return Err(ClusterError::Invalid(format!(
                     "{SERIES_PER_GROUP_MAX}{selector} can select only by the {USAGE_LABEL}, which is {}",

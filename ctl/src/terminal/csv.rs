@@ -23,11 +23,13 @@ fn format(header: &[&str], rows: impl IntoIterator<Item = CsvRow>) -> anyhow::Re
     Ok(String::from_utf8(writer.into_inner()?)?)
 }
 
-/// Without an apostrophe, a spreadsheet would run the text as a formula, or read `007` as 7.
+/// Without an apostrophe, a spreadsheet would run the text as a formula, or read `007` as 7 and `1/2` as a date.
 fn as_text(text: String) -> String {
     let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
     let is_number = text.trim().parse().is_ok_and(f64::is_finite);
-    if is_formula || is_number { format!("'{text}") } else { text }
+    let is_date_or_share = text.contains(char::is_numeric) && !text.contains(char::is_alphabetic);
+    let is_boolean = ["true", "false"].iter().any(|word| text.eq_ignore_ascii_case(word));
+    if is_formula || is_number || is_date_or_share || is_boolean { format!("'{text}") } else { text }
 }
 
 #[cfg(test)]
@@ -40,6 +42,9 @@ mod tests {
         let row = CsvRow { texts, numbers: vec![Some(-1.5), None] };
         let text = format(&["a", "b", "c", "d", "e", "f", "g"], [row])?;
         assert_eq!(text, "a,b,c,d,e,f,g\n'=1+1,' @x,'007,\"a,\"\"b\"\"\",inf,-1.5,\n");
+        for text in ["1/2", "2026-12", "12:30", "5%", "TRUE"] {
+            assert_eq!(as_text(text.to_owned()), format!("'{text}"));
+        }
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
-use saturn_model::{Histogram, MemoryPool, MemoryReservation, ShardId, TenantId};
+use saturn_model::{ErasedSeries, Histogram, MemoryPool, MemoryReservation, ShardId, TenantId};
 use saturn_replication::Tenant;
 
 use super::messages::{ReleasedState, ShardInputs};
@@ -42,6 +42,13 @@ pub(crate) struct ShardAggregates {
 impl LedAggregates {
     pub(crate) fn slot(&self, tenant: &TenantId, shard: ShardId) -> Slot {
         Arc::clone(self.slots.lock().entry((tenant.clone(), shard)).or_default())
+    }
+
+    pub(crate) async fn erase(&self, shard: ShardId, series: &ErasedSeries) {
+        if let Some(state) = &mut *self.slot(&series.tenant, shard).lock().await {
+            state.windows.values_mut().for_each(|window| window.erase(series));
+            state.measure();
+        }
     }
 
     /// The slots that have a state or are in use.

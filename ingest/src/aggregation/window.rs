@@ -12,8 +12,8 @@ use std::sync::Arc;
 use foldhash::HashMap;
 use saturn_aggregation::{AggregateOutput, AggregationRule, LOOKBACK_MS};
 use saturn_model::{
-    CountKind, CounterResetHint, GAP_MS_MAX, Histogram, Labels, METRIC_NAME, STALE_NAN_BITS, SeriesColumns,
-    is_stale_nan,
+    CountKind, CounterResetHint, ErasedSeries, GAP_MS_MAX, Histogram, Labels, METRIC_NAME, STALE_NAN_BITS,
+    SeriesColumns, is_stale_nan,
 };
 use saturn_promql::{histogram_difference, histogram_sum};
 
@@ -384,6 +384,18 @@ impl RuleWindow {
                 || rule.outputs.iter().any(|output| group.is_written[*output as usize])
         });
         self.grid.next_ms += interval_ms;
+    }
+
+    /// Forgets the inputs of erased outputs, so that these get no further sample.
+    pub(super) fn erase(&mut self, series: &ErasedSeries) {
+        let rule = &self.rule;
+        self.groups.retain(|labels, _| {
+            let labels = Labels::from_encoded(labels).unwrap_or_default();
+            let mut names = rule.outputs.iter().map(|output| rule.output_name(*output, labels.metric_name()));
+            !names.any(|name| {
+                series.contains(|label| if label == METRIC_NAME { Some(&name) } else { labels.get(label) })
+            })
+        });
     }
 
     /// The number of input series, and the memory of the state.

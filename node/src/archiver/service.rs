@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::Archiver;
 use crate::archiver::eviction::Eviction;
 use crate::archiver::group::{LedShard, read_shard_index};
-use crate::archiver::restore::job::RestoreRequest;
+use crate::archiver::restore::job::{RestoreJob, RestoreRequest};
 use crate::archiver::schedule::SaveOptions;
 
 pub(crate) const SERVICE: Service = Service::new("archiver");
@@ -40,6 +40,8 @@ pub(crate) enum ArchiveRequest {
     Evict(Eviction),
     /// Runs a step of an erasure in a shard.
     Erase(ErasureStep),
+    /// Returns the ID of the last restore of a shard.
+    LastRestore,
     /// Makes the node read only the current objects, and empties its cache.
     ForgetObjects,
 }
@@ -92,6 +94,10 @@ pub(crate) async fn handle(
             let serving = archiver.state.serving()?;
             let shard = LedShard { archiver: &archiver, serving: &serving, lead: call.leadership()? };
             encode_json(&shard.erase(step).await.map_err(service_error)?)
+        }
+        ArchiveRequest::LastRestore => {
+            let job = RestoreJob::read(&archiver.state.cluster()?, call.leadership()?.shard);
+            encode_json(&job.map_err(service_error)?.map(|job| job.id()))
         }
         ArchiveRequest::ForgetObjects => {
             encode_json(&archiver.forget_objects(&*archiver.state.serving()?).await)

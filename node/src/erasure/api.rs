@@ -13,7 +13,7 @@ use saturn_api::{
 };
 use saturn_cluster::Serving;
 use saturn_cluster::clock::rfc3339;
-use saturn_model::{ErasedSeries, Matcher, Selection, TenantId, TimestampMs};
+use saturn_model::{ErasedSeries, METRIC_NAME, Matcher, Selection, TenantId, TimestampMs};
 use saturn_proto::report::{ErasureReport, SeriesDeletionReport};
 use saturn_ring::AccessScope;
 use uuid::Uuid;
@@ -107,6 +107,13 @@ async fn delete(
     let mut report = eraser.count(&selections).await?;
     if !serving.cluster.cut_periods(&selections[0]).is_empty() {
         report.notes.push(WIDENED.to_owned());
+    }
+    let names_metric =
+        |selection: &Selection| selection.matchers.iter().any(|matcher| matcher.name() == METRIC_NAME);
+    if erases && selections.iter().any(names_metric) {
+        report.notes.push(
+            "recorded series, alerts and usage with these labels stay, unless the selector has no metric name".to_owned(),
+        );
     }
     if erases && eraser.archiver.is_some() {
         report.notes.push("afterwards, the archive cannot restore any tenant to an earlier time".to_owned());

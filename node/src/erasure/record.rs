@@ -31,6 +31,8 @@ pub(crate) struct Erasure {
     pub(super) report: ErasureReport,
     /// The number of the tenant's replicated deletions once rules could no longer write the series.
     pub(super) deletions: u64,
+    /// A hash of the last restores of all shards when the samples were deleted.
+    pub(super) restores: u64,
 }
 
 impl Erasure {
@@ -38,17 +40,17 @@ impl Erasure {
     pub(super) fn new(series: ErasedSeries, report: ErasureReport, copies: &[String]) -> Self {
         let report =
             ErasureReport { tenant: series.tenant.to_string(), finished: None, copies: Vec::new(), ..report };
-        let mut erasure = Self { series, report, deletions: 0 };
+        let mut erasure = Self { series, report, deletions: 0, restores: 0 };
         erasure.update_copies(copies);
         erasure
     }
 
-    /// Adds the copies that are new, and leaves out the nodes that were removed before their turn.
+    /// Adds the copies that are new, and leaves out the nodes and standbys that were removed before their turn.
     pub(super) fn update_copies(&mut self, current: &[String]) {
         let copies = &mut self.report.copies;
-        copies.retain(|copy| {
-            copy.finished.is_some() || !copy.name.starts_with(NODE_PREFIX) || current.contains(&copy.name)
-        });
+        let may_leave = |name: &str| name.starts_with(NODE_PREFIX) || name.starts_with(REGION_PREFIX);
+        copies
+            .retain(|copy| copy.finished.is_some() || !may_leave(&copy.name) || current.contains(&copy.name));
         for name in current {
             if copies.iter().all(|copy| copy.name != *name) {
                 copies.push(ErasedCopyReport { name: name.clone(), finished: None, waiting_for: None });

@@ -16,9 +16,11 @@ use saturn_cluster::clock::rfc3339;
 use saturn_cluster::store::ShardStore;
 use saturn_cluster::{Service, Serving, ShardPosition, encode_json};
 use saturn_model::{Selection, ShardId};
-use saturn_ring::NodeId;
+use saturn_ring::{NodeId, Replication};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::record::{self, ALERTS, ARCHIVE, Erasure, REGION_PREFIX, SAMPLES};
 use super::{Eraser, ErasureRequest, SERVICE};
@@ -80,7 +82,7 @@ impl Attempt<'_> {
     }
 
     async fn record(&mut self, name: &str, outcome: Result<()>) -> Result<()> {
-        let (before, now) = (self.erasure.clone(), rfc3339(self.eraser.node.clock.now_ms()));
+        let now = rfc3339(self.eraser.node.clock.now_ms());
         let report = &mut self.erasure.report;
         if let Some(copy) = report.copies.iter_mut().find(|copy| copy.name == name) {
             copy.finished = outcome.is_ok().then(|| now.clone());
@@ -91,7 +93,7 @@ impl Attempt<'_> {
             report.finished = Some(now);
         }
 
-        if self.erasure != before {
+        if !record::open(self.store)?.contains(&self.erasure) {
             record::save(self.store, &self.erasure).await?;
         }
         Ok(())
@@ -126,7 +128,27 @@ impl Attempt<'_> {
         self.serving.coordinator.tenant(&self.erasure.series.tenant).standby_error().is_some()
     }
 
-    async fn delete_samples(&self) -> Result<()> {
+    /// A value that changes whenever a shard begins a restore.
+    async fn restores(&self) -> Result<u64> {
+        if self.eraser.archiver.is_none() {
+            return Ok(0);
+        }
+        let ids: Vec<Option<Uuid>> =
+            self.call_shards(archiver::SERVICE, &ArchiveRequest::LastRestore).await?;
+        Ok(xxh3_64(&serde_json::to_vec(&ids)?))
+    }
+
+    /// Begins again if a restore may have brought the series back.
+    async fn check_no_restore(&mut self) -> Result<()> {
+        if self.restores().await? != self.erasure.restores {
+            self.erasure.report.copies.iter_mut().for_each(|copy| copy.finished = None);
+            bail!("the steps before it are repeated after a restore");
+        }
+        Ok(())
+    }
+
+    async fn delete_samples(&mut self) -> Result<()> {
+        self.erasure.restores = self.restores().await?;
         if self.is_standby() {
             let primary = self.peer_erasure().await?;
             ensure!(primary.is_done(ALERTS), "the primary region has not deleted them yet");
@@ -137,7 +159,7 @@ impl Attempt<'_> {
             return Ok(());
         }
 
-        // Pushed groups would write their series again.
+        // Pushed groups and aggregation rules would write their series again.
         self.erase_entries().await?;
         self.delete(&self.erasure.series.selections()).await
     }
@@ -169,12 +191,22 @@ impl Attempt<'_> {
         }
         self.delete_if_any(&usage::groups::selections_of(series)).await?;
 
+        let erasures = series.selections();
+        let conceal = |state: Option<&Replication>| Ok(state.map(|state| state.concealing(&erasures)));
+        self.serving.cluster.update_replication(&series.tenant, conceal).await?;
+
         let tenant = self.serving.coordinator.tenant(&series.tenant);
         self.erasure.deletions = tenant.replication.as_ref().map_or(0, |state| state.deletions);
         Ok(())
     }
 
-    async fn erase_archive(&self) -> Result<()> {
+    async fn erase_archive(&mut self) -> Result<()> {
+        self.check_no_restore().await?;
+        self.rewrite_archive().await?;
+        self.check_no_restore().await
+    }
+
+    async fn rewrite_archive(&self) -> Result<()> {
         let (cluster, service) = (&self.serving.cluster, archiver::SERVICE);
         if let Err(error) = self.call_shards::<u64>(service, &ArchiveRequest::Erase(ErasureStep::Check)).await
         {
@@ -210,9 +242,12 @@ impl Attempt<'_> {
     async fn peer_erasure(&self) -> Result<Erasure> {
         let theirs = self.eraser.erasures_of_peer(self.serving, &self.erasure.series.tenant).await?;
         let mut theirs = theirs.context("the other region must be upgraded")?.into_iter();
-        theirs
-            .find(|other| other.report.id == self.erasure.report.id)
-            .context("the other region has not begun")
+        let is_suspended = self.serving.coordinator.tenant(&self.erasure.series.tenant).is_suspended;
+        theirs.find(|other| other.report.id == self.erasure.report.id).context(if is_suspended {
+            "the replication of a suspended tenant pauses: run `saturnctl tenant resume`"
+        } else {
+            "the other region has not begun"
+        })
     }
 
     async fn check_peer(&self) -> Result<()> {

@@ -35,12 +35,15 @@ pub(crate) fn selections_of(series: &ErasedSeries) -> Vec<Selection> {
 }
 
 fn largest(groups: BTreeMap<String, GroupShare>) -> Vec<(String, GroupShare)> {
-    // The value of a group without series may have been erased.
-    let mut groups = Vec::from_iter(groups.into_iter().filter(|(_, share)| share.series > 0.0));
+    let mut groups =
+        Vec::from_iter(groups.into_iter().filter(|(_, share)| share.series + share.samples > 0.0));
     groups.sort_by(|(_, a), (_, b)| b.series.total_cmp(&a.series));
 
-    let mut others: Vec<_> =
-        groups.extract_if(.., |(value, _)| value.len() > VALUE_BYTES_MAX || value == OTHERS).collect();
+    // The value of a group without series may have been erased.
+    let is_unnamed = |(value, share): &mut (String, GroupShare)| {
+        share.series == 0.0 || value.len() > VALUE_BYTES_MAX || value == OTHERS
+    };
+    let mut others: Vec<_> = groups.extract_if(.., is_unnamed).collect();
     others.extend(groups.split_off(groups.len().min(GROUPS_MAX)));
     let add = |a: GroupShare, b: GroupShare| GroupShare {
         series: a.series + b.series,

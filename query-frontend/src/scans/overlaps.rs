@@ -1,13 +1,14 @@
 //! Scans series that are stored more than once: in several tenants, or under the aliases of a metric. The copies are in
 //! unrelated shards, so this node reads and merges their samples, a few series at a time.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use saturn_cluster::tasks::read_blocking;
 use saturn_model::{
-    Fingerprint, Labels, METRIC_NAME, MetricAliases, QueryWindows, SampleBudget, Selection, SeriesColumns,
-    TenantId,
+    Fingerprint, Labels, METRIC_NAME, MetricAliases, RETRACTION_BITS, SampleBudget, Selection, SeriesColumns,
+    TenantId, is_stale_nan,
 };
 use saturn_replication::{ListBounds, ReadPosition, Subset};
 
@@ -15,6 +16,9 @@ use crate::error::QueryError;
 use crate::scans::job::ScanError;
 use crate::scans::part::{Feed, Part, ScanContext};
 use crate::scans::quorum::{FIRST_READ_SERIES, READ_SAMPLES_MAX, READ_SERIES_MAX, note_gaps};
+
+/// How long a sample counts as the value of its series by default.
+const LOOKBACK_MS: i64 = 300_000;
 
 /// A series of the result, and where it is stored: the index of each selection, with the labels that it has there.
 struct Copies {
@@ -107,11 +111,7 @@ impl Reader<'_> {
     async fn scan_series(&self, series: &[Copies]) -> Result<usize, ScanError> {
         let ScanContext { job, .. } = &*self.part.context;
         let budget = Arc::new(SampleBudget::new(usize::MAX, job.bytes_max, &self.part.context.memory()));
-        // Only complete copies can be merged exactly.
-        let has_several = series.iter().any(|copies| copies.stored.len() > 1);
-        let Selection { start, end, windows, .. } = job.selection;
-        let complete = windows.map(|_| QueryWindows::for_raw_samples(start.0, end.0));
-        let merged = self.read(series, if has_several { complete } else { windows }, &budget).await?;
+        let merged = self.read(series, &budget).await?;
 
         let samples = merged.iter().map(SeriesColumns::weight).sum();
         let part = Arc::clone(self.part);
@@ -122,7 +122,6 @@ impl Reader<'_> {
     async fn read(
         &self,
         series: &[Copies],
-        windows: Option<QueryWindows>,
         budget: &Arc<SampleBudget>,
     ) -> Result<Vec<SeriesColumns>, QueryError> {
         let ScanContext { job, serving, .. } = &*self.part.context;
@@ -135,7 +134,7 @@ impl Reader<'_> {
 
         let mut merged: BTreeMap<&Labels, SeriesColumns> = BTreeMap::new();
         for (index, results_of) in wanted {
-            let selection = Selection { windows, ..self.selections[index].clone() };
+            let selection = &self.selections[index];
             let fingerprint = |stored: &&Labels| Fingerprint::of(&selection.tenant, stored.as_encoded());
             let subset = Subset {
                 shards: serving.coordinator.tenant(&selection.tenant).read_shards.ids().into_iter().collect(),
@@ -144,17 +143,44 @@ impl Reader<'_> {
 
             let found = serving
                 .coordinator
-                .select_subset(&selection, &subset, job.series_max, budget, self.position)
+                .select_subset(selection, &subset, job.series_max, budget, self.position)
                 .await?;
             for copy in note_gaps(self.part, found) {
-                if let Some(labels) = results_of.get(&copy.labels) {
-                    let first = || SeriesColumns { labels: (*labels).clone(), ..copy.clone() };
-                    merged.entry(labels).and_modify(|known| known.merge_copy(&copy)).or_insert_with(first);
+                let Some(&labels) = results_of.get(&copy.labels) else { continue };
+                match merged.entry(labels) {
+                    Entry::Occupied(mut known) => merge(known.get_mut(), copy),
+                    Entry::Vacant(place) => {
+                        _ = place.insert(SeriesColumns { labels: labels.clone(), ..copy })
+                    }
                 }
             }
         }
         Ok(merged.into_values().collect())
     }
+}
+
+/// The end of one copy does not end the series while the other one continues.
+fn merge(known: &mut SeriesColumns, mut other: SeriesColumns) {
+    let markers = [overtaken_markers(known, &other), overtaken_markers(&other, known)];
+    for (series, markers) in [&mut *known, &mut other].into_iter().zip(markers) {
+        markers.into_iter().for_each(|at| series.values[at] = f64::from_bits(RETRACTION_BITS));
+        series.remove_retractions();
+    }
+    known.merge_copy(&other);
+}
+
+/// The positions of the stale markers at whose times `other` has a value.
+fn overtaken_markers(series: &SeriesColumns, other: &SeriesColumns) -> Vec<usize> {
+    let has_value = |time_ms: i64| {
+        let latest = other.timestamps.partition_point(|own_ms| *own_ms <= time_ms).checked_sub(1);
+        latest
+            .is_some_and(|at| time_ms - other.timestamps[at] < LOOKBACK_MS && !is_stale_nan(other.values[at]))
+    };
+    let follows_gap = |at: usize| series.omitted.counts.get(at).is_some_and(|count| *count > 0);
+    let is_overtaken = |at: &usize| {
+        is_stale_nan(series.values[*at]) && !follows_gap(*at) && has_value(series.timestamps[*at])
+    };
+    (0..series.values.len()).filter(is_overtaken).collect()
 }
 
 fn evaluate(part: &Part, all: &[SeriesColumns]) -> Result<(), ScanError> {
@@ -163,4 +189,20 @@ fn evaluate(part: &Part, all: &[SeriesColumns]) -> Result<(), ScanError> {
         feed.add(Fingerprint::of(&part.context.job.selection.tenant, series.labels.as_encoded()), series)?;
     }
     feed.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::STALE_NAN_BITS;
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_copy_to_end_ends_the_series() {
+        let stale = f64::from_bits(STALE_NAN_BITS);
+        let mut old = SeriesColumns::floats(Labels::empty(), vec![10, 30], vec![1.0, stale]);
+        merge(&mut old, SeriesColumns::floats(Labels::empty(), vec![20, 40], vec![2.0, stale]));
+        assert_eq!(old.timestamps, [10, 20, 40]);
+        assert!(is_stale_nan(old.values[2]));
+    }
 }

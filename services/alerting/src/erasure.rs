@@ -2,10 +2,12 @@
 //!
 //! An active alert is not removed. It resolves once its series are deleted, so its receivers learn of its end.
 
+use saturn_cluster::clock::unix_ms;
 use saturn_cluster::store::parts;
 use saturn_cluster::{EntryErasure, ErasableEntries};
-use saturn_model::{ErasedSeries, METRIC_NAME, MatchOp, ShardId};
-use saturn_ruler::alertmanager::matchers::{MatcherSyntax, parse_matchers};
+use saturn_model::{ErasedSeries, METRIC_NAME, MatchOp, Matcher, ShardId};
+use saturn_ruler::alertmanager::matchers::{Matcher as AlertMatcher, MatcherSyntax, parse_matchers};
+use saturn_ruler::alertmanager::silences::Silence;
 use saturn_ruler::alertmanager::state::{NotifierRecord, StoredAlert};
 use saturn_ruler::rules::{AlertState, RuleAlert};
 
@@ -49,12 +51,51 @@ fn in_notifier(series: &ErasedSeries, value: &[u8]) -> Option<EntryErasure> {
             let labels = candidates.find_map(|text| parse_matchers(text, MatcherSyntax::Either).ok())?;
             is_erased(series, labels.iter().map(|label| (label.name(), label.value()))).then_some(REMOVE)
         }
-        NotifierRecord::Silence(silence) => {
-            let equalities = silence.matchers.iter().filter(|matcher| matcher.op() == MatchOp::Equal);
-            is_erased(series, equalities.map(|matcher| (matcher.name(), matcher.value()))).then_some(REMOVE)
-        }
+        NotifierRecord::Silence(silence) => in_silence(series, &silence, unix_ms()),
         NotifierRecord::Acknowledgement(_) | NotifierRecord::RateLimit(_) => None,
     }
+}
+
+/// Removes a silence that concerns only erased series. One that also concerns others must end first, if it names an erased value.
+fn in_silence(series: &ErasedSeries, silence: &Silence, now_ms: i64) -> Option<EntryErasure> {
+    let on_label = |erased: &Matcher| {
+        let name = erased.name().to_owned();
+        silence.matchers.iter().filter(move |own| own.name() == name)
+    };
+    let is_implied = |erased: &Matcher| {
+        let is_positive = |op| matches!(op, MatchOp::Equal | MatchOp::Regex);
+        on_label(erased).any(|own| {
+            is_positive(own.op())
+                && listed_values(own).is_some_and(|all| all.iter().all(|value| erased.matches(value)))
+        })
+    };
+    if series.selectors.iter().any(|selector| selector.iter().all(is_implied)) {
+        return Some(REMOVE);
+    }
+
+    let is_named = |erased: &Matcher| {
+        erased.is_concealed()
+            && on_label(erased).filter_map(listed_values).flatten().any(|value| erased.matches(&value))
+    };
+    let names_value =
+        series.selectors.iter().any(|selector| matches!(&selector[..], [only] if is_named(only)));
+    names_value.then(|| match silence.ends_at.0 <= now_ms {
+        true => REMOVE,
+        false => EntryErasure::WaitFor(format!(
+            "the silence {} to end, which names the series among others",
+            silence.id
+        )),
+    })
+}
+
+/// The values that a matcher of a silence lists, whether it selects or excludes them.
+fn listed_values(matcher: &AlertMatcher) -> Option<Vec<String>> {
+    let op = if matches!(matcher.op(), MatchOp::Equal | MatchOp::NotEqual) {
+        MatchOp::Equal
+    } else {
+        MatchOp::Regex
+    };
+    Matcher::new(matcher.name(), op, matcher.value()).ok()?.literal_values().map(<[String]>::to_vec)
 }
 
 fn in_group_state(series: &ErasedSeries, group: &str, value: &[u8]) -> Option<EntryErasure> {
@@ -89,6 +130,40 @@ impl ErasableEntries for LedShards {
         // The history is not held in memory.
         if let Some(leader) = self.get(shard).filter(|_| keys.iter().any(|key| !key.starts_with("event/"))) {
             leader.store.mark_stale();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::{TenantId, TimestampMs};
+
+    use super::*;
+
+    fn effect(selector: &str, silenced: &str, now_ms: i64) -> Option<bool> {
+        let matchers = saturn_promql::parse_selector(selector).unwrap();
+        let selectors = vec![matchers.iter().map(|matcher| matcher.concealed().unwrap()).collect()];
+        let silence = Silence {
+            id: String::new(),
+            matchers: parse_matchers(silenced, MatcherSyntax::Either).unwrap(),
+            starts_at: TimestampMs(0),
+            ends_at: TimestampMs(10),
+            updated_at: TimestampMs(0),
+            created_by: String::new(),
+            comment: String::new(),
+        };
+        let series = ErasedSeries { tenant: TenantId::new("shop").unwrap(), selectors };
+        in_silence(&series, &silence, now_ms).map(|effect| effect == REMOVE)
+    }
+
+    #[test]
+    fn a_silence_of_other_series_stays_in_effect() {
+        assert_eq!(effect(r#"{c="a"}"#, r#"{c="a",env="dev"}"#, 5), Some(true));
+        assert_eq!(effect(r#"{c=~"a|b"}"#, r#"{c=~"b|a"}"#, 5), Some(true));
+        assert_eq!(effect(r#"{env="dev",c!="keeper"}"#, r#"{env="dev"}"#, 5), None);
+        assert_eq!(effect(r#"{c="a"}"#, r#"{c="b"}"#, 5), None);
+        for shared in [r#"{c=~"a|b"}"#, r#"{c!="a"}"#] {
+            assert_eq!([5, 10].map(|now_ms| effect(r#"{c="a"}"#, shared, now_ms)), [Some(false), Some(true)]);
         }
     }
 }

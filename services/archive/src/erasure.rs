@@ -8,11 +8,11 @@ use std::collections::{BTreeSet, HashSet};
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_model::Matcher;
-use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex};
+use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, conceal_erased};
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{self, Catalogue};
-use crate::index::{changed_write, listed_write, remove_replaced_write, shard_directory};
+use crate::index::{changed_write, deletion_write, listed_write, remove_replaced_write, shard_directory};
 use crate::upload::{ArchiveLeaderState, ArchiveRound, Archiver, RowsUpload, ShardGroup};
 
 /// Maximum number of entries in one write to the shard store.
@@ -60,11 +60,25 @@ impl ArchiveRound<'_> {
 impl<G: ShardGroup> Archiver<'_, G> {
     async fn seal(&mut self) -> Result<()> {
         self.check_store().await?;
+        self.conceal_earlier_deletions().await?;
         self.archive_shard_store(RowsUpload::Always).await?;
 
         let changed = self.index.revision() + 1;
         self.write(vec![changed_write(changed)], ArchiveIndex { changed, ..self.index.clone() }).await?;
         self.write_catalogue().await
+    }
+
+    async fn conceal_earlier_deletions(&mut self) -> Result<()> {
+        let erasures = self.index.deletions.values().filter(|deletion| is_erasure(deletion));
+        let erasures = Vec::from_iter(erasures.flat_map(|deletion| deletion.selections.clone()));
+
+        let (mut index, mut writes) = (self.index.clone(), Vec::new());
+        for (key, deletion) in &mut index.deletions {
+            if conceal_erased(&mut deletion.selections, &erasures) {
+                writes.push(deletion_write(key, Some(deletion)));
+            }
+        }
+        if writes.is_empty() { Ok(()) } else { self.write(writes, index).await }
     }
 
     async fn purge(&mut self, revision: u64) -> Result<()> {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use saturn_api::{ApiError, Params, RegionCall, check_region_request};
 use saturn_cluster::store::{ShardStore, key, put, remove};
-use saturn_cluster::{ClusterError, Serving};
-use saturn_model::{Selection, TenantId, WireError};
+use saturn_cluster::{ClusterError, EntryErasure, ErasableEntries, Serving};
+use saturn_model::{ErasedSeries, Selection, ShardId, TenantId, WireError};
 use saturn_proto::region::Empty;
 use saturn_proto::region::node_request::Request;
-use saturn_ring::{Replication, TimedDeletion};
+use saturn_ring::{Replication, TimedDeletion, conceal_erased};
 
 use crate::coverage::begin_epoch;
 use crate::documents::{DocumentHashes, fetch_changes};
@@ -212,6 +212,18 @@ pub(crate) async fn apply_deletions(
         if now.term == state.term { now.with_deletions_done(state.deletions) } else { now.clone() }
     };
     update(serving, tenant, &state, done).await
+}
+
+impl ErasableEntries for Replicator {
+    fn erase(&self, key: &str, value: &[u8], series: &ErasedSeries) -> Option<EntryErasure> {
+        let mut deletion: TimedDeletion =
+            key.starts_with(&log_prefix(&series.tenant)).then(|| serde_json::from_slice(value).ok())??;
+        let has_changed = conceal_erased(&mut deletion.selections, &series.selections());
+        has_changed.then(|| EntryErasure::Replace(put(key.to_owned(), &deletion).value))
+    }
+
+    /// The log is not held in memory.
+    fn reload(&self, _: ShardId, _: &[String]) {}
 }
 
 fn log_prefix(tenant: &TenantId) -> String {

@@ -51,6 +51,7 @@ impl Replicator {
         let services = &self.node.services;
         services.declare(&ENTRIES);
         services.register(SERVICE, self, Self::handle);
+        services.register_erasable_entries(Arc::clone(self) as _);
         let this = Arc::clone(self);
         services.on_tenant_deletion(move |tenant| this.sessions.lock().retain(|(own, _), _| own != tenant));
     }

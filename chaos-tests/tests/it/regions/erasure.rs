@@ -11,7 +11,7 @@ use saturn_proto::report::ErasureReport;
 
 use super::pair::day;
 use super::{LIMIT, TENANT, check_equal, options, register, until_no_risk, write};
-use crate::alerting::set_rules;
+use crate::alerting::{configure, set_rules};
 
 const CUSTOMER: &str = "Wolfeschlegelstein-4711";
 
@@ -50,6 +50,11 @@ async fn fill(eu: &Cluster) -> Result<()> {
             .await?;
     }
     let rules = "{name: g, interval: 1s, rules: [{alert: Late, expr: invoices > 0}, {record: 'copied', expr: invoices}]}";
+    configure(
+        &endpoint,
+        "{route: {receiver: a, group_wait: 0s, group_interval: 1s}, receivers: [{name: a}]}",
+    )
+    .await?;
     set_rules(&endpoint, "billing", rules).await?;
     eventually("the alerts fire", LIMIT, async || {
         Ok(ctl(eu, "alerts ls --tenant shop")?.contains(CUSTOMER).then_some(()))
@@ -67,6 +72,7 @@ async fn an_erased_customer_is_in_no_file_of_any_region() -> Result<()> {
     fill(&eu).await?;
     ctl(&eu, "region replicate shop --to us")?;
     until_no_risk(&us).await?;
+    ctl(&eu, &format!("series delete unrelated{{customer='{CUSTOMER}'}} --tenant shop --yes"))?;
     for region in [&eu, &us] {
         region.flush_and_compact().await?;
         ctl(region, "archive save --all")?;
@@ -88,12 +94,7 @@ async fn an_erased_customer_is_in_no_file_of_any_region() -> Result<()> {
     eu.spawn(2)?;
     eu.wait_ready().await?;
     for region in [&eu, &us] {
-        eventually("the erasure is complete", LIMIT, async || {
-            let all: Vec<ErasureReport> = serde_json::from_str(&ctl(region, "series deletions -o json")?)?;
-            ensure!(all.len() == 1 && all[0].finished.is_some(), "{all:?}");
-            Ok(Some(()))
-        })
-        .await?;
+        until_erased(region).await?;
     }
 
     for dir in [eu.dir(), us.dir(), buckets[0].path(), buckets[1].path()] {
@@ -118,4 +119,64 @@ async fn an_erased_customer_is_in_no_file_of_any_region() -> Result<()> {
         restored.finish().await?;
     }
     tokio::try_join!(eu.finish(), us.finish()).map(drop)
+}
+
+async fn until_erased(cluster: &Cluster) -> Result<()> {
+    eventually("the erasure is complete", LIMIT, async || {
+        let all: Vec<ErasureReport> = serde_json::from_str(&ctl(cluster, "series deletions -o json")?)?;
+        ensure!(all.len() == 1 && all[0].finished.is_some(), "{all:?}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+fn invoice(customer: &str) -> Series {
+    Series::new(&[("__name__", "invoices"), ("customer", customer), ("pod", "a")], &[(now_ms(), 1.0)])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_during_an_erasure_brings_nothing_back() -> Result<()> {
+    let bucket = tempfile::tempdir()?;
+    let lost = start_region("eu", 1, bucket.path()).await?;
+    write(&lost.endpoint(0, TENANT), &[invoice(CUSTOMER), invoice("other")]).await?;
+    ctl(&lost, "archive save --all")?;
+    lost.finish().await?;
+
+    let new = start_region("eu", 1, bucket.path()).await?;
+    ctl(&new, &format!("series delete {{customer='{CUSTOMER}'}} --tenant shop --erase --yes"))?;
+    eventually("the erasure waits for the archive", LIMIT, async || {
+        Ok(ctl(&new, "series deletions")?.contains("archive: waiting: ").then_some(()))
+    })
+    .await?;
+    ctl(&new, "archive restore --yes")?;
+
+    until_erased(&new).await?;
+    ensure!(ctl(&new, "labels customer --tenant shop")? == "other\n");
+    ensure!(files_with_customer(new.dir())?.is_empty() && files_with_customer(bucket.path())?.is_empty());
+    new.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_aggregation_rule_does_not_write_an_erased_series_again() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let file = cluster.dir().join("ingest.yml");
+    let rule =
+        "{match: invoices, without: [pod], outputs: [sum], keep_input: false, interval: 2s, delay: 2s}";
+    std::fs::write(&file, format!("aggregation: [{rule}]"))?;
+    ctl(&cluster, &format!("tenant ingest --tenant shop --file {}", file.display()))?;
+    let endpoint = cluster.endpoint(0, TENANT);
+    eventually("there are aggregates", LIMIT, async || {
+        write(&endpoint, &[invoice(CUSTOMER), invoice("other")]).await?;
+        Ok(ctl(&cluster, "labels customer --tenant shop")?.contains(CUSTOMER).then_some(()))
+    })
+    .await?;
+
+    ctl(&cluster, &format!("series delete {{customer='{CUSTOMER}'}} --tenant shop --erase --yes --wait"))?;
+    let later = format!("timestamp({{customer='other'}}) > {}", now_ms() / 1000 + 2);
+    eventually("the rule has written again", LIMIT, async || {
+        Ok((!endpoint.query(&later, now_ms()).await?.is_empty()).then_some(()))
+    })
+    .await?;
+    ensure!(ctl(&cluster, "labels customer --tenant shop")? == "other\n");
+    cluster.finish().await
 }

@@ -61,6 +61,7 @@ async fn both_names_have_the_whole_history() -> Result<()> {
         "increase(NAME[12h])",
         "last_over_time(NAME[6h])",
         "count(NAME)",
+        "sum(rate(NAME[5m]))",
     ] {
         for query in ["old_total", "new_total"].map(|name| template.replace("NAME", name)) {
             let (actual, expected) = (range(&renamed, &query).await?, range(&plain, &query).await?);
@@ -68,6 +69,6 @@ async fn both_names_have_the_whole_history() -> Result<()> {
             compare(&actual, &expected, SeriesOrder::Any).map_err(|error| error.context(query))?;
         }
     }
-    ensure!(ctl("series old_total --tenant renamed")? == "old_total{host=\"a\"}\nold_total{host=\"b\"}\n");
+    ensure!(ctl("labels host --match old_total --tenant renamed")? == "a\nb\n");
     cluster.finish().await
 }

@@ -79,9 +79,13 @@ impl SecretFiles<'_> {
 
         let real = path.canonicalize().with_context(|| format!("cannot read {}", path.display()))?;
         if let Some(tenant) = self.tenant {
+            // Kubernetes mounts the files of a Secret below a folder whose name begins with two dots.
+            let mut folders = real.parent().into_iter().flatten();
             ensure!(
-                real.parent().into_iter().flatten().any(|folder| folder == tenant),
-                "{} is not below a folder named {tenant}, so it may belong to another tenant",
+                folders
+                    .rfind(|name| !name.as_encoded_bytes().starts_with(b".."))
+                    .is_some_and(|name| name == tenant),
+                "{} is not in a folder named {tenant}, so it may belong to another tenant",
                 real.display()
             );
         }
@@ -146,7 +150,7 @@ receivers:
         assert!(!matches(&text.replace("007", "008"), &text));
 
         let error = format!("{:#}", inline(&folder, Some("mail"), MissingSecrets::Skip).unwrap_err());
-        assert!(error.contains("not below a folder named mail"), "{error}");
+        assert!(error.contains("not in a folder named mail"), "{error}");
         Ok(())
     }
 }

@@ -18,8 +18,18 @@ use crate::cluster::ring;
 use crate::{dashboard, documents, links, slo, tenant};
 
 /// The diff hides the values of Alertmanager keys that contain one of these words.
-const SECRET_WORDS: [&str; 8] =
-    ["password", "secret", "key", "token", "url", "credentials", "headers", "webhook_id"];
+const SECRET_WORDS: [&str; 10] = [
+    "username",
+    "chat_id",
+    "password",
+    "secret",
+    "key",
+    "token",
+    "url",
+    "credentials",
+    "headers",
+    "webhook_id",
+];
 
 impl Plan {
     pub(super) async fn compare_replication(

@@ -76,12 +76,17 @@ impl AlertmanagerSyncer<'_> {
             match sync_tenant(api, &kubernetes, &tenant, &objects).await {
                 Ok(_) if objects.is_empty() => inventory.remove([tenant]).await?,
                 Ok(invalid) => errors.extend(invalid),
-                Err(error) => errors.push((Value::Null, format!("tenant {tenant}: {error:#}"))),
+                Err(error) => {
+                    // Together, the objects may exceed a limit of the tenant.
+                    let affected = objects.iter().map(|object| reference(object)).chain([Value::Null]);
+                    errors.extend(affected.map(|object| (object, format!("tenant {tenant}: {error:#}"))));
+                }
             }
         }
 
         let failures = report(&kubernetes, &mut self.warnings, &errors).await;
-        let errors = Vec::from_iter(errors.into_iter().map(|(_, error)| error).chain(failures));
+        let mut errors = Vec::from_iter(errors.into_iter().map(|(_, error)| error).chain(failures));
+        errors.dedup();
         ensure!(errors.is_empty(), "{}", errors.join("; "));
         Ok(())
     }

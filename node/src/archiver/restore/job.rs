@@ -108,6 +108,10 @@ impl RestoreJob {
         read_entry(cluster, shard, JOB)
     }
 
+    pub(in crate::archiver) fn id(&self) -> Uuid {
+        self.request.id
+    }
+
     pub(super) fn write(&self) -> StoreWrite {
         entry_write(JOB, self)
     }
