@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use saturn_model::{ErasedSeries, ShardId};
-use saturn_ring::{Epoch, NodeId, SAFE_DEFAULTS_VERSION, conceal_erased};
+use saturn_ring::{Epoch, NodeId, Placement, SAFE_DEFAULTS_VERSION, TenantConfigs, conceal_erased};
 use serde::{Deserialize, Serialize};
 
 use crate::handle::{Cluster, ClusterError};
@@ -64,9 +64,13 @@ impl Cluster {
         let (placement, groups) = (leader_client.placement.load(), &leader_client.groups);
 
         let erasures = series.selections();
-        let replication = placement.tenants.replication(&series.tenant);
+        let is_concealed = |tenants: &TenantConfigs| {
+            tenants.replication(&series.tenant).is_none_or(|state| state.concealing(&erasures) == *state)
+        };
+        let is_voter = Placement::metadata_voters(&placement.members).contains(self.id());
+        let own_meta = groups.cluster_meta().filter(|_| is_voter);
         ensure!(
-            replication.is_none_or(|state| state.concealing(&erasures) == *state),
+            is_concealed(&placement.tenants) && own_meta.is_none_or(|meta| meta.version >= placement.version),
             "it has not learned that earlier deletions are concealed"
         );
 

@@ -30,9 +30,11 @@ async fn start_region(name: &str, nodes: usize, bucket: &Path) -> Result<Cluster
     Ok(cluster)
 }
 
-/// The files below a directory that have the customer's name as it is written.
+/// The files below a directory that have the customer's name as it is written. The audit log keeps the selector of a plain deletion.
 fn files_with_customer(dir: &Path) -> Result<String> {
-    Ok(String::from_utf8(Command::new("grep").args(["-rlsF", CUSTOMER]).arg(dir).output()?.stdout)?)
+    Ok(String::from_utf8(
+        Command::new("grep").args(["-rlsF", "--exclude-dir=audit", CUSTOMER]).arg(dir).output()?.stdout,
+    )?)
 }
 
 fn ctl(cluster: &Cluster, command: &str) -> Result<String> {

@@ -105,6 +105,7 @@ async fn groups_have_their_own_limits_and_dropped_series_stay_uncounted() -> Res
             Ok((write(metric, "search", 20, now_ms()).await? == 204).then_some(()))
         })
         .await?;
+        cluster.terminate(0).await?;
         cluster.restart(0).await?;
     }
     cluster.finish().await

@@ -42,10 +42,11 @@ impl RaftGroups {
         Ok(())
     }
 
-    /// Drops the applied entries of all shards, and rewrites the files.
+    /// Drops the applied entries of all groups, and rewrites the files.
     pub(crate) async fn purge_logs(&self) -> anyhow::Result<()> {
-        for id in self.log.groups()?.into_iter().map(GroupId).filter(|id| id.shard().is_some()) {
-            // The log of a group that this node has left is still on its disk. It leaves the group again later.
+        let is_in_use = |id: &GroupId| id.shard().is_some() || self.group(*id).is_some();
+        for id in self.log.groups()?.into_iter().map(GroupId).filter(is_in_use) {
+            // The log of a shard's group that this node has left is still on its disk. It leaves the group again later.
             self.join(id).await?;
             let group = self.group(id).with_context(|| format!("it is leaving the Raft group of {id}"))?;
             group.purge_log().await.ok().with_context(|| format!("the Raft log of {id} is still in use"))?;
