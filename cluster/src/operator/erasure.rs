@@ -1,4 +1,4 @@
-//! Removes the remains of erased series from this node's storage and Raft log.
+//! Removes the remains of erased series from the shard stores, and from this node's storage and Raft log.
 
 use anyhow::{Context as _, bail, ensure};
 use saturn_model::{ErasedSeries, ShardId};
@@ -6,8 +6,10 @@ use saturn_ring::{Epoch, NodeId, Placement, SAFE_DEFAULTS_VERSION, TenantConfigs
 use serde::{Deserialize, Serialize};
 
 use crate::handle::{Cluster, ClusterError};
-use crate::metadata::raft::Leadership;
+use crate::metadata::raft::{Leadership, StoreEntry};
 use crate::operator::deletions::check_size;
+use crate::services::erasure::EntryErasure;
+use crate::services::store::{ShardStore, StoreError};
 
 /// How far a shard has come on its leader. A node that has come as far knows of every step of an erasure.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -34,6 +36,49 @@ impl Cluster {
         let (placement, view) = (self.leader_client()?.placement.load(), self.0.view.borrow());
         let ids = placement.members.iter().map(|member| &member.id);
         Ok(ids.map(|id| (id.clone(), id == self.id() || view.is_alive(id))).collect())
+    }
+
+    /// Erases series from the entries of a shard that this node leads. Returns what must happen before none has them.
+    ///
+    /// # Errors
+    /// If this node is no longer the leader, or there is no majority.
+    pub async fn erase_entries(
+        &self,
+        lead: Leadership,
+        series: &ErasedSeries,
+    ) -> Result<Option<String>, StoreError> {
+        let store = ShardStore::open(self.clone(), lead).await?;
+        let entries = self.tenant_entries(lead.shard, &series.tenant)?;
+        // No service of a standby runs, so none would ever finish with an entry.
+        let configs = self.leader_client()?.placement.load().tenants.clone();
+        let is_standby = configs.replication(&series.tenant).is_some_and(|state| !state.is_primary());
+
+        let mut outstanding = None;
+        for service in self.0.node.services.erasable_entries() {
+            let (mut keys, mut writes, mut awaited) = (Vec::new(), Vec::new(), None);
+            for (key, value) in &entries {
+                let name = String::from_utf8_lossy(key);
+                let value = match service.erase(&name, value, series) {
+                    None => continue,
+                    Some(EntryErasure::Replace(value)) => value,
+                    Some(EntryErasure::WaitFor(event)) => {
+                        awaited = (!is_standby).then_some(event);
+                        None
+                    }
+                };
+                keys.push(name.into_owned());
+                writes.push(StoreEntry { key: key.clone(), value });
+            }
+
+            // A service's entries refer to each other, so they go together.
+            if awaited.is_none() && !writes.is_empty() {
+                store.commit(writes).await?;
+                service.reload(lead.shard, &keys);
+                outstanding.get_or_insert_with(|| "a check that no entry has come back".to_owned());
+            }
+            outstanding = awaited.or(outstanding);
+        }
+        Ok(outstanding)
     }
 
     /// The position of a shard that this node leads.

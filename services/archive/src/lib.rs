@@ -62,6 +62,5 @@ pub use parquet_writer::ParquetWriter;
 pub use planning::{due_before, lists_deletions_since};
 pub use reader::ObjectReader;
 pub use streamed::StreamedObject;
-pub use tenant_retention::TenantRetention;
-pub use upload::{ArchiveLeaderState, ArchiveRound, PendingObject, ShardGroup};
+pub use upload::{ArchiveLeaderState, ArchiveRound, PendingObject, ShardGroup, TenantRetention};
 pub use view::ArchiveView;

@@ -9,18 +9,9 @@ use saturn_ring::{ArchiveDeletion, ArchiveIndex, DELETION_MARGIN_MS};
 use serde::{Deserialize, Serialize};
 
 use crate::index::{DAY_MS, StoreWrite, changed_write, deletion_write, sample_objects};
-use crate::upload::{Archiver, ShardGroup};
+use crate::upload::{Archiver, ShardGroup, TenantRetention};
 
 const PROGRESS: &str = "archive/expired";
-
-/// How long the archive keeps the samples of one tenant.
-#[derive(Clone, Copy, Debug)]
-pub struct TenantRetention {
-    /// The period in milliseconds.
-    pub period_ms: u64,
-    /// Whether the operator has set it. Otherwise it spares the days that releases up to 0.4.0 have archived for good.
-    pub is_explicit: bool,
-}
 
 /// The value of [`PROGRESS`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,7 +19,6 @@ use crate::index::{
 use crate::object_upload::{self, ObjectSpec, UploadOutcome};
 use crate::ownership::{self, NotOwner, Owner};
 use crate::parquet_export;
-use crate::tenant_retention::TenantRetention;
 use crate::view::ArchiveView;
 
 /// Time between two listings of a shard's objects.
@@ -101,6 +100,15 @@ pub struct PendingObject {
     pub reason: String,
     /// Whether the archive has lost samples, so that waiting will not help.
     pub is_loss: bool,
+}
+
+/// How long the archive keeps the samples of one tenant.
+#[derive(Clone, Copy, Debug)]
+pub struct TenantRetention {
+    /// The period in milliseconds.
+    pub period_ms: u64,
+    /// Whether the operator has set it. Otherwise it spares the days that releases up to 0.4.0 have archived for good.
+    pub is_explicit: bool,
 }
 
 /// The inputs of one archiving round.

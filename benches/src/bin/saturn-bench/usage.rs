@@ -64,7 +64,7 @@ async fn compare_ingestion(hosts: usize) -> Result<()> {
 
 /// Stores the usage that three nodes record in 30 days, and reports it.
 async fn time_report(teams: usize) -> Result<()> {
-    let system = SystemUnderTest::saturn(1).await?;
+    let system = SystemUnderTest::saturn_with(&["--web.enable-admin-api"]).await?;
     let (cluster, end_ms) = (cluster_of(&system)?, now_ms() / MINUTE_MS * MINUTE_MS);
     let start_ms = end_ms - MINUTES * MINUTE_MS;
     let samples =
@@ -93,7 +93,7 @@ async fn time_report(teams: usize) -> Result<()> {
 
     let mut seconds = Vec::new();
     for later_ms in (0..).map(|run| run * 1000).take(REPORTS) {
-        // Each run has another range, so that none is cached.
+        // The range moves, as that of the current month does. Later runs read most of it from the cache.
         let [start, end] = [start_ms, end_ms].map(|ms| ((ms + later_ms) / 1000).to_string());
         let command = format!("tenant usage shop --by team --start {start} --end {end} --step 32d -o json");
         let started = Instant::now();
