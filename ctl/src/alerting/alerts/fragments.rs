@@ -41,7 +41,10 @@ pub(crate) struct Composed {
 
 impl Composed {
     pub(crate) fn split(text: &str) -> Result<Self, YamlError> {
-        let (mut base, mut fragments) = (yaml::read_document(text)?, BTreeMap::<String, Fragment>::new());
+        // Alertmanager ignores all documents but the first.
+        let first = documents::split(text).next().map(|document| document.text).unwrap_or_default();
+        let mut base = yaml::read_document(&first)?;
+        let mut fragments = BTreeMap::<String, Fragment>::new();
         for (index, key) in LISTS.into_iter().enumerate() {
             change_list(&mut base, key, |list| {
                 list.retain(|item| {
@@ -106,7 +109,8 @@ mod tests {
 
     #[test]
     fn fragments_leave_the_base_as_it_was() -> anyhow::Result<()> {
-        let base = "{route: {receiver: a/b/c, routes: [{continue: true}]}, receivers: [{name: a/b/c}]}";
+        let base =
+            "{route: {receiver: a/b/c, routes: [{continue: true}]}, receivers: [{name: a/b/c}]}\n---\n";
         let routed = "{routes: [{receiver: shop/x/r/s, labels: {alertmanager_config: shop/x}}], \
                       receivers: [{name: shop/x/r/s}], time_intervals: [{name: shop/x/t}]}";
         let mut composed = Composed::split(base)?;
