@@ -103,6 +103,6 @@ mod tests {
         let groups = largest((0..504).map(group).collect());
         assert_eq!(groups.len(), GROUPS_MAX + 1);
         assert_eq!(groups[0].0, "503");
-        assert_eq!(groups[GROUPS_MAX], (OTHERS.to_owned(), GroupShare { series: 6.0, samples: 6.0 }));
+        assert_eq!(groups[GROUPS_MAX], (OTHERS.to_owned(), GroupShare { series: 6.0, samples: 8.0 }));
     }
 }

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_api::parse_setting;
 use saturn_model::TenantId;
-use saturn_ring::{RETENTION, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantSetting, is_retention};
+use saturn_ring::{
+    ARCHIVE_RETENTION, RETENTION, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantSetting, is_retention,
+};
 
 /// The paths of the documents with the tenant's own settings, and with those in effect.
 pub(super) const LIMITS: &str = "limits/";
@@ -37,6 +39,11 @@ impl PeerValues {
             };
         }
     }
+}
+
+/// Whether samples expire by a setting, on the nodes or in the archive.
+fn is_period(setting: &TenantSetting) -> bool {
+    is_retention(setting.name) || setting.name == ARCHIVE_RETENTION
 }
 
 /// One poll of a tenant's settings.
@@ -92,7 +99,7 @@ impl Adoption<'_> {
     fn follows(&self, setting: &TenantSetting, theirs: u64) -> bool {
         // Only a new standby has no history that an old difference in retention could delete.
         let is_new_standby = !self.is_home && !self.before.effective.contains_key(setting.name);
-        let would_delete = is_retention(setting.name) && theirs < self.here(setting) && !is_new_standby;
+        let would_delete = is_period(setting) && theirs < self.here(setting) && !is_new_standby;
         self.was_equal(setting)
             || !self.is_chosen_here(setting) && !self.now.own.contains(setting.name) && !would_delete
     }
@@ -101,7 +108,7 @@ impl Adoption<'_> {
     fn is_chosen_here(&self, setting: &TenantSetting) -> bool {
         let is_own = |name| self.configs.own_value(Some(self.tenant), name).is_some();
         let raw = TenantSetting::by_name(RETENTION).expect("it is in the table");
-        is_own(setting.name) || is_retention(setting.name) && is_own(RETENTION) && !self.was_equal(raw)
+        is_own(setting.name) || is_period(setting) && is_own(RETENTION) && !self.was_equal(raw)
     }
 }
 
