@@ -38,6 +38,7 @@ const LIMITS: &[(&[&str], Excess, u16)] = &[
     (&["future_max=0s"], Excess::Write("a", "b", -120), 400),
     (&["series_max=0"], Excess::Write("new", "1", 0), 400),
     (&["series_per_metric_max=0"], Excess::Write("new", "2", 0), 400),
+    (&["series_per_group_max=0", "usage_label=team"], Excess::Write("team", "new", 0), 400),
     (&["hosts_max=0"], Excess::Write("instance", "new:9100", 0), 400),
     (&["stored_bytes_max=0"], Excess::Stored, 503),
     (&["query_rate_max=1"], Excess::Queries, 429),

@@ -221,6 +221,7 @@ async fn every_family_goes_through_quotas_failover_deletion_and_restore() -> Res
     let mut us = start_standby(&eu).await?;
     us.tolerate(LogTolerance::Warnings);
     eu.saturnctl(0, &["tenant", "set", "--tenant", NEIGHBOR, "versions_bytes_max=0"])?;
+    eu.saturnctl(0, &["series", "delete", "gone", "--tenant", "erased", "--erase", "--yes", "--wait"])?;
     fill(&eu, TENANT).await?;
     fill(&eu, NEIGHBOR).await?;
     let inventory = [("add", "an object".to_owned())];

@@ -67,7 +67,7 @@ impl ConfigFiles {
         let secrets = SecretFiles { config_path: &file.path, tenant: None, missing };
         secrets.inline(&config, &mut bundle.alertmanager_config).context(origin)?;
         self.template.iter().try_for_each(|path| bundle.add_template(path))?;
-        Ok((config, bundle))
+        Ok((AlertmanagerConfig::load(&bundle.alertmanager_config)?, bundle))
     }
 }
 
