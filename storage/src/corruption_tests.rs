@@ -42,7 +42,7 @@ impl Random {
 }
 
 /// The kinds of files, as classified by their paths.
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 13] = [
     "log segment",
     "position",
     "table with samples",
@@ -54,13 +54,14 @@ const KINDS: [&str; 12] = [
     "IDENTITY",
     "LOCK",
     "durable",
+    "manifest-length",
     "backfills",
 ];
 
 fn kind_of(path: &Path, tables_with_samples: &[String]) -> &'static str {
     let name = path.file_name().and_then(|name| name.to_str()).expect("plain names");
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-    let kinds = ["position", "CURRENT", "IDENTITY", "LOCK", "durable", "backfills"];
+    let kinds = ["position", "CURRENT", "IDENTITY", "LOCK", "durable", "manifest-length", "backfills"];
     match extension {
         "wal" => "log segment",
         "sst" if tables_with_samples.iter().any(|table| table == name) => "table with samples",
@@ -356,16 +357,14 @@ fn run_seeds(prefix: &'static str, seeds: impl Iterator<Item = u64>) {
 fn corruption_never_gives_wrong_results_even_seeds() {
     match env_number("SATURN_SEED") {
         Some(seed) => run_seeds("", seed..=seed),
-        None => {
-            run_seeds("", (0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 0))
-        }
+        None => run_seeds("", (0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed % 2 == 0)),
     }
 }
 
 #[test]
 fn corruption_never_gives_wrong_results_odd_seeds() {
     if env_number("SATURN_SEED").is_none() {
-        run_seeds("", (0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 1));
+        run_seeds("", (0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed % 2 == 1));
     }
 }
 

@@ -28,7 +28,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StorageError;
-use crate::rocks::{WriteCounter, encrypted, is_damage, purge, record_types};
+use crate::rocks::{WriteCounter, encrypted, is_damage, manifest_length, purge, record_types};
 
 /// Maximum number of writes queued for the writer thread.
 const WAITING_MAX: usize = 4096;
@@ -121,6 +121,7 @@ impl GroupLog {
     pub fn open(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
         encrypted::require_key(path, encryption)?;
         record_types::check(path)?;
+        manifest_length::check(path)?;
         let counter_file = path.join(COUNTER_FILE);
         let mut options = encrypted::apply(encryption, Options::default());
         options.create_if_missing(!counter_file.exists());
@@ -308,7 +309,7 @@ fn verify(db: &DB, path: &Path, counter_file: PathBuf) -> Result<WriteCounter, S
         row.map_err(|e| opening_error(path, e))?;
     }
 
-    let counter = WriteCounter::open_file(counter_file)?;
+    let counter = WriteCounter::open_file(counter_file, path)?;
     let checked = counter.check(db.latest_sequence_number());
     checked.map_err(|reason| StorageError::Corrupt { path: path.into(), offset: 0, reason })?;
     Ok(counter)
@@ -359,6 +360,7 @@ fn write_all(
     if let Err(error) = db.flush_wal(true) {
         tracing::error!(%error, "cannot sync the Raft log while closing it");
     }
+    counter.sync();
 }
 
 fn put(batch: &mut WriteBatch, group: u32, change: &GroupLogChange) {
@@ -489,5 +491,31 @@ mod tests {
         let _log = GroupLog::open(dir.path(), &Encryption::default()).expect("opens");
         let error = GroupLog::open(dir.path(), &Encryption::default()).expect_err("locked");
         assert!(error.to_string().contains("cannot open the Raft log"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_manifest_that_is_cut_anywhere_is_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        // The second opening moves the first entry into a table, and the second entry goes into a later log.
+        for index in [1, 2] {
+            let log = GroupLog::open(dir.path(), &Encryption::default()).unwrap();
+            log.write(0, vec![GroupLogChange::Entry(index, vec![7])], SyncMode::Now).await.unwrap();
+        }
+
+        let manifest =
+            dir.path().join(std::fs::read_to_string(dir.path().join("CURRENT")).unwrap().trim_end());
+        let intact = std::fs::read(&manifest).unwrap();
+        for len in 0..intact.len() {
+            std::fs::write(&manifest, &intact[..len]).unwrap();
+            assert!(
+                GroupLog::open(dir.path(), &Encryption::default()).unwrap_err().is_damage(),
+                "{len} bytes"
+            );
+        }
+        std::fs::write(&manifest, intact).unwrap();
+        assert_eq!(
+            GroupLog::open(dir.path(), &Encryption::default()).unwrap().entries(0, 0, 9).unwrap().len(),
+            2
+        );
     }
 }

@@ -30,6 +30,7 @@ use crate::segments::keys::{
 pub(crate) mod encrypted;
 mod index_rows;
 pub(crate) mod info_log;
+pub(crate) mod manifest_length;
 mod meta;
 mod meta_copy;
 mod migrations;
@@ -130,6 +131,7 @@ impl Rocks {
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         encrypted::require_key(path, &options.encryption)?;
         record_types::check(path)?;
+        manifest_length::check(path)?;
         let db_options = encrypted::apply(&options.encryption, database_options(options.open_files_max));
         let db = DB::open_cf_descriptors(&db_options, path, families(&cache))
             .map_err(|e| opening_error(path, options, e))?;

@@ -13,7 +13,7 @@ use saturn_model::ShardId;
 
 use super::{
     DATA, FAMILIES, INDEX, Rocks, Suspects, WriteCounter, data_options, database_options, encrypted,
-    families, read_error, record_types,
+    families, manifest_length, read_error, record_types,
 };
 use crate::error::StorageError;
 use crate::segments::keys::{SegmentKey, Window};
@@ -53,6 +53,7 @@ impl Rocks {
     pub(crate) fn open_read_only(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
         encrypted::require_key(path, encryption)?;
         record_types::check(path)?;
+        manifest_length::check(path)?;
         let options = encrypted::apply(encryption, database_options(OPEN_FILES_MAX));
         let existing = DB::list_cf(&options, path).map_err(|e| read_error(path, "open", e))?;
         if let Some(missing) = FAMILIES.iter().find(|family| !existing.iter().any(|name| name == *family)) {

@@ -114,7 +114,8 @@ fn read_with_manifest(rows: Rocks, dir: &Path) -> Result<Option<DamagedDatabase>
     let (meta, copy) = readable_meta(&rows)?;
     let lost_changes = rows.writes.check(meta.writes).err();
     let listed = rows.db.live_files().map_or(0, |listed| listed.len());
-    if lost_changes.is_some() && listed < repair::files_with(dir, "sst")?.len() {
+    let may_lack_tables = lost_changes.is_some() || super::manifest_length::check(dir).is_err();
+    if may_lack_tables && listed < repair::files_with(dir, "sst")?.len() {
         return Ok(None);
     }
 

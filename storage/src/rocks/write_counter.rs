@@ -4,13 +4,14 @@
 //! segments, tombstones or series would be lost silently. Each synced write therefore has a number, which it
 //! stores in a row of `meta`, and which goes into a separate file after the write returned. If the row has a
 //! lower number than the file, the database has lost durable data. The file is synced only when the engine is
-//! closed: it may lag behind, but is never ahead.
+//! closed: it may lag behind, but is never ahead. The length of the manifest is recorded at the same times.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use parking_lot::Mutex;
 
+use super::manifest_length::ManifestLength;
 use crate::error::StorageError;
 use crate::progress_file::{ProgressFile, ProgressFormat};
 
@@ -31,6 +32,7 @@ struct State {
     last: u64,
     /// `None` for a read-only database.
     file: Option<ProgressFile<1>>,
+    manifest: Option<ManifestLength>,
     path: PathBuf,
 }
 
@@ -56,14 +58,16 @@ fn counter_path(database: &Path) -> PathBuf {
 impl WriteCounter {
     /// Opens the counter of the database in `path`. Its file is next to the database's directory.
     pub(super) fn open(path: &Path) -> Result<Self, StorageError> {
-        Self::open_file(counter_path(path))
+        Self::open_file(counter_path(path), path)
     }
 
-    /// Opens the counter in the file `path`.
-    pub(crate) fn open_file(path: PathBuf) -> Result<Self, StorageError> {
+    /// Opens the counter in the file `path`, for the database in `database`.
+    pub(crate) fn open_file(path: PathBuf, database: &Path) -> Result<Self, StorageError> {
         let mut writes = Self::read(path.clone());
-        let file = COUNTER.open(&path);
-        writes.state.get_mut().file = Some(file.map_err(|e| StorageError::io("open", &path, e))?);
+        let state = writes.state.get_mut();
+        state.file = Some(COUNTER.open(&path).map_err(|e| StorageError::io("open", &path, e))?);
+        state.manifest = ManifestLength::open(database).ok();
+        state.record_manifest();
         Ok(writes)
     }
 
@@ -75,7 +79,7 @@ impl WriteCounter {
     fn read(path: PathBuf) -> Self {
         let saved =
             fs::read(&path).ok().and_then(|bytes| COUNTER.decode(&bytes)).map_or(0, |[number]| number);
-        Self { saved, state: Mutex::new(State { last: 0, file: None, path }) }
+        Self { saved, state: Mutex::new(State { last: 0, file: None, manifest: None, path }) }
     }
 
     /// Compares the saved number with the database's own, and continues from there. The error describes the
@@ -106,22 +110,35 @@ impl WriteCounter {
         let number = state.last + 1;
         write(number)?;
         state.last = number;
-        state.warn_on_error(|file| file.save([number]));
+        state.save(number);
         Ok(())
     }
 
     /// Saves the number of a synced write, for a database that numbers its writes itself.
     pub(crate) fn save(&self, number: u64) {
-        self.state.lock().warn_on_error(|file| file.save([number]));
+        self.state.lock().save(number);
     }
 
     /// Syncs the file.
-    pub(super) fn sync(&self) {
-        self.state.lock().warn_on_error(ProgressFile::sync);
+    pub(crate) fn sync(&self) {
+        let mut state = self.state.lock();
+        state.record_manifest();
+        state.warn_on_error(ProgressFile::sync);
     }
 }
 
 impl State {
+    fn save(&mut self, number: u64) {
+        self.warn_on_error(|file| file.save([number]));
+        self.record_manifest();
+    }
+
+    fn record_manifest(&mut self) {
+        if let Some(manifest) = &mut self.manifest {
+            manifest.update();
+        }
+    }
+
     /// Runs `act` on the file and only logs its errors, because the file is just a safeguard.
     fn warn_on_error(&self, act: impl FnOnce(&ProgressFile<1>) -> io::Result<()>) {
         if let Some(Err(error)) = self.file.as_ref().map(act) {
