@@ -26,7 +26,7 @@ use saturn_archive::{
 use saturn_cluster::{
     Clock, ClusterError, Intervals, Leadership, NodeContext, NodeState, Services, Serving, encode_json,
 };
-use saturn_model::ShardId;
+use saturn_model::{Days, ShardId};
 use saturn_proto::report::{ArchiveNodeReport, PendingObjectReport};
 use saturn_ring::ClusterId;
 use tokio::runtime::Handle;
@@ -104,6 +104,8 @@ struct Progress {
     /// The time before which the archive has the samples of those shards.
     covered_ms: Option<i64>,
     cleanup_error: Option<String>,
+    storage_class_error: Option<String>,
+    offline_deletions: Days,
     /// The number of objects to upload, by shard.
     waiting: HashMap<ShardId, usize>,
     /// The keys of the days that wait for an import to end, by shard.
@@ -129,6 +131,14 @@ impl Progress {
             self.shards_saved.clone_from(&shards);
         }
         self.shards_done = Some(shards);
+    }
+
+    /// Records the work that the leaders have put off, and that holds up no upload.
+    fn record_postponed(&mut self, leaders: &HashMap<Leadership, ArchiveLeaderState>) {
+        self.cleanup_error = leaders.values().find_map(|state| state.cleanup_error.clone());
+        self.storage_class_error = leaders.values().find_map(ArchiveLeaderState::storage_class_error);
+        self.offline_deletions = Days::default();
+        leaders.values().for_each(|state| self.offline_deletions.join(&state.offline_deletions));
     }
 
     /// Forgets the shards that other nodes lead now.
@@ -397,7 +407,7 @@ impl Archiver {
                 Err(error) => failure = Some(error.context(format!("shard {}", lead.shard))),
             }
         }
-        self.progress.lock().cleanup_error = leaders.values().find_map(|state| state.cleanup_error.clone());
+        self.progress.lock().record_postponed(leaders);
         failure.map_or(Ok(pending), Err)
     }
 
@@ -462,6 +472,9 @@ impl Archiver {
             report.pending = progress.pending_objects().take(PENDING_REPORTED_MAX).collect();
             report.covered_ms = progress.covered_ms;
             report.cleanup_error.clone_from(&progress.cleanup_error);
+            report.storage_class_error.clone_from(&progress.storage_class_error);
+            let days = &progress.offline_deletions;
+            report.offline_deletions = (!days.is_empty()).then(|| days.to_string());
             report.waiting = progress.waiting_objects() as u64;
         }
         let Ok(cluster) = self.state.cluster() else { return report };
@@ -480,6 +493,7 @@ impl Archiver {
                 is_here = 1;
                 report.objects += 1;
                 report.bytes += object.bytes;
+                report.storage_class_bytes += if object.storage_class.is_some() { object.bytes } else { 0 };
                 report.samples += object.samples;
                 report.first_ms = Some(report.first_ms.map_or(span.start.0, |first| first.min(span.start.0)));
                 report.last_ms = Some(report.last_ms.map_or(span.end.0, |last| last.max(span.end.0)));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use saturn_model::varint::{put_varint, take_varint, unzigzag, zigzag};
 use saturn_model::{
-    BatchHistograms, Cardinality, DistinctCounter, Exemplar, Fingerprint, GapAggregate, Histogram,
+    BatchHistograms, Cardinality, Days, DistinctCounter, Exemplar, Fingerprint, GapAggregate, Histogram,
     HistogramColumns, LabelCardinality, Labels, MatchOp, Matcher, MetricMetadata, MetricType, OmittedSamples,
     QueryWindows, RejectedSeries, Resolution, Selection, SeriesColumns, ShardBatch, ShardId, Sketch,
     TenantId, TimestampMs, WireError,
@@ -234,7 +234,8 @@ pub fn series_to_message(series: &SeriesColumns) -> peer::Series {
         figures: values_to_bytes(&series.omitted.aggregates),
         sketches: sketches_to_messages(&series.omitted.sketches),
         histograms_left_out: counts_to_bytes(&series.histograms.omitted.counts),
-        unread: series.omitted.unread.0.map_or_else(Vec::new, |(first, last)| vec![first, last]),
+        unread: series.omitted.unread.span.map_or_else(Vec::new, |(first, last)| vec![first, last]),
+        offline_days: series.omitted.unread.offline.to_bounds(),
         resolutions: series
             .resolutions()
             .iter()
@@ -296,7 +297,8 @@ pub fn series_from_message(message: &peer::Series) -> Result<SeriesColumns, Wire
         series.omitted.sketches = sketches_from_messages(&message.sketches, counts)?;
         series.merge_histograms(&histograms.timestamps, &histograms.values);
         series.histograms.omitted.counts = of_histograms;
-        series.omitted.unread.0 = message.unread.first().copied().zip(message.unread.last().copied());
+        series.omitted.unread.span = message.unread.first().copied().zip(message.unread.last().copied());
+        series.omitted.unread.offline = Days::from_bounds(&message.offline_days);
         for peer::Resolution { period_ms, until_ms } in &message.resolutions {
             let resolution = Resolution { period_ms: *period_ms, until_ms: *until_ms };
             series.omitted.resolutions.add(resolution);

@@ -190,7 +190,7 @@ impl QuorumSource {
             for scanned in try_join_all(parts).await? {
                 let own = std::mem::take(&mut *scanned.part.gaps.lock());
                 gaps.shards.extend(own.shards);
-                gaps.archive = gaps.archive.join(own.archive);
+                gaps.archive.join(&own.archive);
                 is_pushed_down &= scanned.is_pushed_down;
                 if let Some(more) = scanned.part.take_result() {
                     result = merge(&job.query, result, more).await?;
@@ -303,7 +303,7 @@ fn describe_gaps(
     if no_shard_responded(&completeness, shards) {
         return Err(QueryError::Unavailable(warnings.join("; ")));
     }
-    warnings.extend(describe_unread_range(archive));
+    warnings.extend(describe_unread_range(&archive));
     Ok(warnings)
 }
 
@@ -315,11 +315,20 @@ pub(crate) fn no_shard_responded(completeness: &Completeness, shards: usize) -> 
 
 /// The warning for the time range whose samples could not be read from the archive.
 pub(crate) fn describe_unread(series: &[SeriesColumns]) -> Option<String> {
-    describe_unread_range(series.iter().map(|series| series.omitted.unread).reduce(UnreadRange::join)?)
+    let mut unread = UnreadRange::default();
+    series.iter().for_each(|series| unread.join(&series.omitted.unread));
+    describe_unread_range(&unread)
 }
 
-fn describe_unread_range(unread: UnreadRange) -> Option<String> {
-    let (first, last) = unread.0?;
+fn describe_unread_range(UnreadRange { span, offline }: &UnreadRange) -> Option<String> {
+    let (first, last) = (*span)?;
+    if !offline.is_empty() {
+        return Some(format!(
+            "incomplete result: most samples of {offline} are offline in the archive: thaw these days \
+             (err-saturn-archive-offline)"
+        ));
+    }
+
     let [first, last] = [first, last].map(|ms| jiff::Timestamp::from_millisecond(ms).unwrap_or_default());
     Some(format!(
         "incomplete result: cannot read the archive, so most samples from {first:.0} to {last:.0} are \

@@ -90,8 +90,8 @@ struct SegmentSource<'a> {
     same_day: Vec<usize>,
     /// The raw samples that the archive has of a downsampled day, in each of its objects.
     archived: Vec<ArchivedSource<'a>>,
-    /// Whether the read needs this day's raw samples from the archive, which was unavailable.
-    is_unread: bool,
+    /// Set if the read needs this day's raw samples from the archive, and did not get them.
+    unread: UnreadRange,
 }
 
 impl<'a> Scan<'a> {
@@ -297,7 +297,7 @@ impl<'a> Scan<'a> {
                 tiers,
                 same_day,
                 archived: Vec::new(),
-                is_unread: false,
+                unread: UnreadRange::default(),
             });
         }
     }
@@ -399,11 +399,8 @@ impl<'a> Scan<'a> {
         has_raw: bool,
         columns: &mut SeriesColumns,
     ) -> Result<(), StorageError> {
-        let SegmentSource { segment, mask, tiers, archived, is_unread, .. } = &mut self.sources[at];
-        if *is_unread {
-            let span = (segment.first_ms.max(*self.range.start()), segment.last_ms.min(*self.range.end()));
-            columns.omitted.unread = columns.omitted.unread.join(UnreadRange(Some(span)));
-        }
+        let SegmentSource { segment, mask, tiers, archived, unread, .. } = &mut self.sources[at];
+        columns.omitted.unread.join(unread);
         let range = if has_raw { whole_periods(&self.range) } else { self.range.clone() };
         for object in archived {
             object.read((key, ordinal), &range, &mut self.late)?;

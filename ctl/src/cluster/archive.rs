@@ -4,6 +4,8 @@ mod restore;
 mod save;
 mod verify;
 
+use std::collections::BTreeSet;
+
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -79,6 +81,10 @@ fn describe(report: &ArchiveReport) -> String {
         pluralize(all(|node| node.objects), "object"),
         format_bytes(all(|node| node.bytes)),
     );
+    let storage_class_bytes = all(|node| node.storage_class_bytes);
+    if storage_class_bytes > 0 {
+        text += &format!("{} of them in the storage class for old days\n", format_bytes(storage_class_bytes));
+    }
     if let Some(covered_ms) = covered_ms(report) {
         text += &format!("Complete up to {}\n", rfc3339(covered_ms));
     }
@@ -110,6 +116,12 @@ fn describe(report: &ArchiveReport) -> String {
     }
     if let Some(error) = report.nodes.iter().find_map(|node| node.cleanup_error.as_ref()) {
         text += &format!("\nOld objects are not removed: {error}\n");
+    }
+    if let Some(error) = report.nodes.iter().find_map(|node| node.storage_class_error.as_ref()) {
+        text += &format!("\nOld days are not moved to their storage class: {}\n", escape::line(error));
+    }
+    for days in BTreeSet::from_iter(report.nodes.iter().filter_map(|node| node.offline_deletions.as_ref())) {
+        text += &format!("\nDeleted samples stay in these offline days until you thaw them: {days}\n");
     }
     for node in &report.nodes {
         let Some(restore) = &node.restore else { continue };

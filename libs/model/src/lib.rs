@@ -16,7 +16,7 @@
 //! - [`metrics!`]: the declaration of Saturn's own metrics.
 //! - [`work`]: the budget for parsing, regular expressions and templates.
 //! - [`BoundedCache`]: a cache with a size limit in bytes.
-//! - [`format_bytes`], [`format_duration`]: sizes and durations in messages for users.
+//! - [`format_bytes`], [`format_duration`], [`Days`]: sizes, durations and dates in messages for users.
 //! - [`text`]: the encodings of the text that users write.
 //! - [`varint`]: the integer encoding that all formats use.
 //!
@@ -24,6 +24,7 @@
 
 mod batch;
 mod cardinality;
+mod days;
 mod erased_series;
 mod exemplar;
 mod fingerprint;
@@ -52,6 +53,7 @@ pub use batch::{BatchHistograms, LostSamples, ShardBatch};
 pub use cardinality::{
     Cardinality, CardinalityFilter, DistinctCounter, LabelCardinality, RejectedSeries, top_counts,
 };
+pub use days::Days;
 pub use erased_series::ErasedSeries;
 pub use exemplar::{Exemplar, SeriesExemplars};
 pub use fingerprint::cache::{FingerprintCache, LabelBytesKey, RequestFingerprints, TenantFingerprints};

@@ -123,6 +123,8 @@ impl LedShard<'_> {
             retention_ms: archiver.clock.retention_ms(),
             parquet_tenants: self.parquet_tenants(&settings),
             tenant_retentions: self.tenant_retentions(&settings),
+            storage_class: archiver.config.storage_class.as_ref(),
+            moves_old_day: !plan.is_requested,
             settings: (lead.shard == ShardId(0)).then(|| serde_json::to_vec(&settings)).transpose()?,
             accepts_loss: plan.accepts_loss,
             includes_open_windows: plan.includes_open_windows,

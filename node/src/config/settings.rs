@@ -578,6 +578,21 @@ pub(super) const SETTINGS: &[Setting] = &[
                uploaded again and again.",
     },
     Setting {
+        flag: ARCHIVE_STORAGE_CLASS,
+        kind: Kind::Name,
+        bounds: Bounds { min: 1, max: 63, unit: "bytes" },
+        default: "",
+        help: "Storage class of old days in the archive, such as GLACIER_IR in S3, Cold in Azure or COLDLINE in \
+               Google Cloud Storage. Unset: the bucket's default class.",
+    },
+    Setting {
+        flag: ARCHIVE_STORAGE_CLASS_AFTER,
+        kind: Kind::Retention,
+        bounds: Bounds { min: 48, max: 876_000, unit: "hours" },
+        default: "90d",
+        help: "Age from which a day is kept in that storage class.",
+    },
+    Setting {
         flag: ARCHIVE_CACHE,
         kind: Kind::Integer,
         bounds: Bounds { min: 1, max: 16_777_216, unit: "MiB" },

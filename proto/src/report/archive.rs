@@ -43,7 +43,10 @@ pub struct ArchiveNodeReport {
     pub objects: u64,
     /// Total size of those objects.
     pub bytes: u64,
-    /// Number of samples in them.
+    /// The size of those that were written in the storage class for old days.
+    #[serde(default)]
+    pub storage_class_bytes: u64,
+    /// Number of samples in all of them.
     pub samples: u64,
     /// The start of the first object (Unix milliseconds).
     pub first_ms: Option<i64>,
@@ -59,6 +62,10 @@ pub struct ArchiveNodeReport {
     pub covered_ms: Option<i64>,
     /// Why replaced or expired objects cannot be deleted. Uploads continue.
     pub cleanup_error: Option<String>,
+    /// Why old days cannot be moved to their storage class. Uploads continue.
+    pub storage_class_error: Option<String>,
+    /// The offline days that keep deleted or expired samples until they are thawed.
+    pub offline_deletions: Option<String>,
 }
 
 /// A day or window of a shard that the archive lacks.

@@ -192,7 +192,7 @@ impl<'a> Feed<'a> {
             return Ok(());
         }
 
-        self.unread = self.unread.join(series.omitted.unread);
+        self.unread.join(&series.omitted.unread);
 
         let mut series = without_retractions(series);
         if job.names_tenant {
@@ -224,8 +224,7 @@ impl<'a> Feed<'a> {
     pub(crate) fn finish(mut self) -> Result<(), ScanError> {
         self.deliver()?;
 
-        let mut gaps = self.part.gaps.lock();
-        gaps.archive = gaps.archive.join(self.unread);
+        self.part.gaps.lock().archive.join(&self.unread);
         Ok(())
     }
 }

@@ -196,7 +196,7 @@ impl Read<'_> {
         let mut continues = true;
         let read = self.replica.scan_shard(self.source, &selection, &mut |fingerprint, series| {
             continues = !work::is_cancelled()
-                && series.omitted.unread.0.is_none()
+                && series.omitted.unread.span.is_none()
                 && each(fingerprint, &without_retractions(series));
             if continues { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });

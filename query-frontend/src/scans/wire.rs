@@ -8,7 +8,7 @@ use prost::Message as _;
 use saturn_api::WorkPool;
 use saturn_cluster::Serving;
 use saturn_model::work::WorkLimits;
-use saturn_model::{Fingerprint, Matcher, ShardId, UnreadRange};
+use saturn_model::{Days, Fingerprint, Matcher, ShardId, UnreadRange};
 use saturn_promql::{ParseLimits, Scan, parse_with_limits};
 use saturn_proto::convert;
 use saturn_proto::peer::scan_end::{Failure, ReadReplica};
@@ -136,8 +136,9 @@ pub(super) fn encode_end(
         node: node.to_string(),
         position: position.into_iter().flat_map(|at| [at.process, at.at_us, at.epochs]).collect(),
     });
-    let (unread_first_ms, unread_last_ms) = gaps.archive.0.unzip();
-    Some(ScanEnd { replicas: replicas.collect(), unread_first_ms, unread_last_ms, failure })
+    let (unread_first_ms, unread_last_ms) = gaps.archive.span.unzip();
+    let offline_days = gaps.archive.offline.to_bounds();
+    Some(ScanEnd { replicas: replicas.collect(), unread_first_ms, unread_last_ms, offline_days, failure })
 }
 
 pub(super) fn decode_end(
@@ -148,7 +149,12 @@ pub(super) fn decode_end(
     match end.failure {
         Some(Failure::Misplaced(_)) => return Err(ScanError::Misplaced),
         Some(Failure::Error(message)) => return Err(QueryError::Execution(message).into()),
-        None => part.gaps.lock().archive = UnreadRange(end.unread_first_ms.zip(end.unread_last_ms)),
+        None => {
+            part.gaps.lock().archive = UnreadRange {
+                span: end.unread_first_ms.zip(end.unread_last_ms),
+                offline: Days::from_bounds(&end.offline_days),
+            };
+        }
     }
 
     let Some(position) = position else { return Ok(()) };

@@ -55,6 +55,9 @@ pub struct ArchivedObject {
     /// downsampled data, or if a release up to 0.4.0 wrote it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sample_times: Option<Range<i64>>,
+    /// The storage class in which it was written, unless that was the bucket's default one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage_class: Option<String>,
 }
 
 impl ArchivedObject {

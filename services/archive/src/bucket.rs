@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -14,8 +14,8 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{
-    BackoffConfig, ClientConfigKey, ObjectStore, ObjectStoreExt as _, ObjectStoreScheme, PutMode, PutOptions,
-    PutPayload, RetryConfig, RetryError,
+    Attribute, BackoffConfig, ClientConfigKey, ObjectStore, ObjectStoreExt as _, ObjectStoreScheme, PutMode,
+    PutOptions, PutPayload, RetryConfig, RetryError,
 };
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Semaphore, mpsc};
@@ -23,6 +23,7 @@ use url::Url;
 
 use crate::cipher::Cipher;
 use crate::error::{ArchiveError, LOOK_UP, response_of};
+use crate::offline::OfflineObjects;
 
 /// Timeout of one request. A part of a multipart upload has 10 MiB.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
@@ -57,6 +58,7 @@ pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     cipher: Cipher,
     reads: Arc<Semaphore>,
+    offline: Arc<OfflineObjects>,
 }
 
 /// Saturn's timeouts for the client of a store, unless its environment variables, such as `AWS_TIMEOUT`, set others.
@@ -83,7 +85,12 @@ impl Bucket {
     /// # Errors
     /// `Invalid` if the URL is invalid, or if the directory cannot be created.
     pub fn open(url: &str, cipher: Cipher) -> Result<Self, ArchiveError> {
-        let reads = Arc::new(Semaphore::new(READS_MAX));
+        let with_store = |store| Self {
+            store,
+            cipher,
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+            offline: Arc::default(),
+        };
         let invalid = |reason: String| invalid_url(url, reason);
         let directory = |path: &std::path::Path| -> Result<Arc<dyn ObjectStore>, ArchiveError> {
             std::fs::create_dir_all(path)
@@ -92,7 +99,7 @@ impl Bucket {
             Ok(Arc::new(store.with_fsync(true)))
         };
         if url.starts_with('/') {
-            return Ok(Self { store: directory(url.as_ref())?, cipher, reads });
+            return directory(url.as_ref()).map(with_store);
         }
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
         let (scheme, prefix) =
@@ -102,7 +109,7 @@ impl Bucket {
         let store: Result<Arc<dyn ObjectStore>, object_store::Error> = match scheme {
             ObjectStoreScheme::Local => {
                 let path = parsed.to_file_path().map_err(|()| invalid("not a valid path".into()))?;
-                return Ok(Self { store: directory(&path)?, cipher, reads });
+                return directory(&path).map(with_store);
             }
             ObjectStoreScheme::AmazonS3 => {
                 let builder = AmazonS3Builder::from_env().with_url(url).with_retry(retry);
@@ -128,7 +135,7 @@ impl Bucket {
             _ => return Err(invalid_url(url, EXPECTED_URL)),
         };
         let store = PrefixStore::new(store.map_err(|error| invalid(error.to_string()))?, prefix);
-        Ok(Self { store: Arc::new(store), cipher, reads })
+        Ok(with_store(Arc::new(store)))
     }
 
     /// Checks the form of a URL, without credentials or a directory.
@@ -200,9 +207,17 @@ impl Bucket {
         put.map(drop).map_err(|error| ArchiveError::from_store(name, "write", error))
     }
 
-    /// Replaces a small object that is damaged.
+    /// Replaces a small object that is damaged or offline.
     pub(crate) async fn overwrite(&self, name: &str, content: &[u8]) -> Result<(), ArchiveError> {
-        self.publish(name, self.cipher.pack((name, 0), content)?).await
+        let packed = self.cipher.pack((name, 0), content)?;
+        match self.publish(name, packed.clone()).await {
+            // Azure does not overwrite an offline blob.
+            Err(ArchiveError::Offline(_)) => {
+                self.delete(vec![name.to_owned()]).await?;
+                self.publish(name, packed).await
+            }
+            written => written,
+        }
     }
 
     /// Reads a small object.
@@ -215,17 +230,25 @@ impl Bucket {
         self.cipher.unpack((name, 0), &bytes)
     }
 
-    /// Uploads an object of any size. It replaces an existing object with the same name.
+    /// Uploads an object of any size, in a storage class or in the default one. It replaces an existing object with the
+    /// same name.
     ///
     /// # Errors
     /// If `parts` closes without its final `None`, or the store fails. No object is created then, but uploaded
     /// parts may remain until the store's own lifecycle rules remove them.
-    pub async fn upload(&self, name: &str, mut parts: UploadParts) -> Result<(), ArchiveError> {
+    pub async fn upload(
+        &self,
+        name: &str,
+        class: Option<String>,
+        mut parts: UploadParts,
+    ) -> Result<(), ArchiveError> {
         let failed = |source: Box<dyn std::error::Error + Send + Sync>| ArchiveError::Unavailable {
             doing: format!("write {name}"),
             source,
         };
-        let mut writer = BufWriter::new(Arc::clone(&self.store), Path::from(name));
+        let attributes = class.map(|class| (Attribute::StorageClass, class)).into_iter().collect();
+        let mut writer =
+            BufWriter::new(Arc::clone(&self.store), Path::from(name)).with_attributes(attributes);
         loop {
             match parts.recv().await {
                 Some(Some(bytes)) => {
@@ -245,6 +268,19 @@ impl Bucket {
 
     /// Reads raw byte ranges of an object. Adjacent ranges are fetched together.
     pub(crate) async fn ranges(&self, name: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ArchiveError> {
+        if self.offline.is_recent(name, Instant::now()) {
+            return Err(ArchiveError::Offline(name.to_owned()));
+        }
+
+        let fetched = self.fetch_ranges(name, ranges).await;
+        match fetched {
+            Err(ArchiveError::Offline(_)) => self.offline.insert(name, Instant::now()),
+            _ => self.offline.remove(name),
+        }
+        fetched
+    }
+
+    async fn fetch_ranges(&self, name: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ArchiveError> {
         let _permit = self.reads.acquire().await;
         let error = match self.store.get_ranges(&Path::from(name), ranges).await {
             Ok(fetched) => return Ok(fetched),

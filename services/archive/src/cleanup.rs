@@ -53,6 +53,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
             }
         }
         self.state.listed = Some(Instant::now());
+        self.state.offline.clear();
+        self.state.unmoved.retain(|_, failure| failure.is_none());
         Ok(Some(listing))
     }
 

@@ -7,12 +7,16 @@
 use std::collections::{BTreeSet, HashSet};
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_model::Matcher;
+use saturn_model::{Days, Matcher};
 use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, conceal_erased};
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{self, Catalogue};
-use crate::index::{changed_write, deletion_write, listed_write, remove_replaced_write, shard_directory};
+use crate::error::ArchiveError;
+use crate::index::{
+    changed_write, deletion_write, listed_write, remove_replaced_write, sample_objects, selections_for,
+    shard_directory,
+};
 use crate::upload::{ArchiveLeaderState, ArchiveRound, Archiver, RowsUpload, ShardGroup};
 
 /// Maximum number of entries in one write to the shard store.
@@ -47,6 +51,8 @@ impl ArchiveRound<'_> {
 
         match step {
             ErasureStep::Check | ErasureStep::Seal if !is_rewritten => {
+                let offline = archiver.offline_days_to_erase().await;
+                ensure!(offline.is_empty(), ArchiveError::Offline(offline.to_string()));
                 anyhow::bail!("its objects are not yet rewritten")
             }
             ErasureStep::Check => {}
@@ -58,6 +64,14 @@ impl ArchiveRound<'_> {
 }
 
 impl<G: ShardGroup> Archiver<'_, G> {
+    async fn offline_days_to_erase(&self) -> Days {
+        let erasures = || self.index.deletions.values().filter(|deletion| is_erasure(deletion));
+        let affected = sample_objects(&self.index).filter(|(span, object)| {
+            erasures().any(|erasure| selections_for(erasure, *span, object).next().is_some())
+        });
+        self.days_to_thaw(Vec::from_iter(affected.map(|(span, _)| span))).await
+    }
+
     async fn seal(&mut self) -> Result<()> {
         self.check_store().await?;
         self.conceal_earlier_deletions().await?;

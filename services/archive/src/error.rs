@@ -8,15 +8,11 @@ use object_store::RetryError;
 pub(crate) const LOOK_UP: &str = "look up";
 /// The codes with which stores say that an object, rather than its bucket, does not exist.
 const MISSING_CODES: [&str; 4] = ["NoSuchKey", "BlobNotFound", "NoSuchObject", "NotFound"];
-/// The codes of refusals that may concern only one object, because of its storage class or its permissions.
-const REFUSAL_CODES: [&str; 6] = [
-    "InvalidObjectState",
-    "BlobArchived",
-    "BlobBeingRehydrated",
-    "BlobImmutableDueToPolicy",
-    "AccessDenied",
-    "AuthorizationPermissionMismatch",
-];
+/// The codes for an object in a storage class that cannot be read until the object is thawed.
+const OFFLINE_CODES: [&str; 3] = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
+/// The codes of other refusals that may concern only one object.
+const REFUSAL_CODES: [&str; 3] =
+    ["BlobImmutableDueToPolicy", "AccessDenied", "AuthorizationPermissionMismatch"];
 
 /// An error of an archive operation.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +43,10 @@ pub enum ArchiveError {
          was configured, set --archive.allow-unencrypted (err-saturn-archive-unencrypted)"
     )]
     Unencrypted(String),
-    /// The store works, but denies this request, for example for an object in an offline storage class.
+    /// These objects are in a storage class that cannot be read.
+    #[error("the archive has {0} only offline: thaw the objects ({code})", code = Self::OFFLINE_CODE)]
+    Offline(String),
+    /// The store works, but denies this request, for example because of a policy for some objects.
     #[error("the store refuses to {doing} in the archive")]
     Refused {
         /// The attempted operation.
@@ -66,6 +65,9 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
+    /// The error code in the message of [`Self::Offline`].
+    pub const OFFLINE_CODE: &str = "err-saturn-archive-offline";
+
     pub(crate) fn corrupt(name: &str, reason: impl Into<String>) -> Self {
         Self::Corrupt { name: name.to_owned(), reason: reason.into() }
     }
@@ -77,7 +79,16 @@ impl ArchiveError {
 
     /// Whether only this object is affected, and needs an operator.
     pub(crate) fn is_unreadable(&self) -> bool {
-        self.is_loss() || matches!(self, Self::Refused { .. })
+        self.is_loss() || matches!(self, Self::Offline(_) | Self::Refused { .. })
+    }
+
+    pub(crate) fn is_offline(&self) -> bool {
+        matches!(self, Self::Offline(_))
+    }
+
+    /// Whether an error was caused by an object that must be thawed.
+    pub fn is_offline_object(error: &anyhow::Error) -> bool {
+        error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_offline))
     }
 
     /// Whether an error proves that an object is missing or corrupt.
@@ -85,7 +96,7 @@ impl ArchiveError {
         error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_loss))
     }
 
-    /// Whether an error was caused by a missing, corrupt or refused object.
+    /// Whether an error was caused by a missing, corrupt, offline or refused object.
     pub fn is_unreadable_object(error: &anyhow::Error) -> bool {
         error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_unreadable))
     }
@@ -106,6 +117,9 @@ impl ArchiveError {
         let is_missing = matches!(error, object_store::Error::NotFound { .. })
             && (has_no_code || MISSING_CODES.contains(&code));
         let is_refused = REFUSAL_CODES.contains(&code);
+        if OFFLINE_CODES.contains(&code) {
+            return Self::Offline(name.to_owned());
+        }
 
         let doing = format!("{doing} {name}");
         let source = response_text(&error).map_or_else(|| error.into(), Into::into);
@@ -173,8 +187,9 @@ mod tests {
             (404, document("ContainerNotFound"), "outage"),
             (404, "default backend - 404".to_owned(), "outage"),
             (404, String::new(), "outage"),
-            (403, document("InvalidObjectState"), "refused"),
-            (409, document("BlobArchived"), "refused"),
+            (403, document("InvalidObjectState"), "offline"),
+            (409, document("BlobArchived"), "offline"),
+            (409, document("BlobBeingRehydrated"), "offline"),
             (403, document("AccessDenied"), "refused"),
             (403, document("RequestTimeTooSkewed"), "outage"),
             (403, document("InvalidAccessKeyId"), "outage"),
@@ -182,15 +197,24 @@ mod tests {
         ] {
             let error = anyhow::Error::from(error_for(status, &body).await?);
             let is_lost = ArchiveError::is_lost_object(&error);
+            let is_offline = ArchiveError::is_offline_object(&error);
             let found = [
                 is_lost,
-                ArchiveError::is_unreadable_object(&error) && !is_lost,
+                is_offline,
+                ArchiveError::is_unreadable_object(&error) && !is_lost && !is_offline,
                 ArchiveError::is_outage(&error),
             ];
-            assert_eq!(found, ["lost", "refused", "outage"].map(|kind| kind == expected), "{error:#}");
+            assert_eq!(
+                found,
+                ["lost", "offline", "refused", "outage"].map(|kind| kind == expected),
+                "{error:#}"
+            );
 
             let text = format!("{error:#}");
-            assert!(is_lost || text.contains(&body) && !text.contains("already exists"), "{text}");
+            assert!(
+                is_lost || is_offline || text.contains(&body) && !text.contains("already exists"),
+                "{text}"
+            );
         }
         Ok(())
     }

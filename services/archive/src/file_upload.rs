@@ -24,7 +24,7 @@ impl FileUpload {
     pub(crate) fn start(bucket: &Bucket, name: String, runtime: &Handle) -> Self {
         let (parts, received) = mpsc::channel(1);
         let bucket = bucket.clone();
-        let uploading = runtime.spawn(async move { bucket.upload(&name, received).await });
+        let uploading = runtime.spawn(async move { bucket.upload(&name, None, received).await });
         Self { part: Vec::new(), parts, uploading }
     }
 

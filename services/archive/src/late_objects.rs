@@ -88,6 +88,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             engine: self.round.engine.clone(),
             shard: self.round.shard,
             span,
+            storage_class: None,
             late: Some(LateSpec { fetch: self.page_fetcher(day), replaced_hash }),
             replaced: Arc::new(replaced),
             deleted_through: self.deletions.through,

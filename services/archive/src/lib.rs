@@ -13,8 +13,8 @@
 //! [`ShardGroup`].
 //!
 //! - `upload.rs`: the archiving rounds of a shard's leader. `planning.rs` finds outdated objects,
-//!   `object_upload.rs` writes an object, `parquet_export.rs` writes the Parquet tables of a day, and
-//!   `cleanup.rs` removes expired and replaced objects.
+//!   `object_upload.rs` writes an object, `parquet_export.rs` writes the Parquet tables of a day,
+//!   `storage_class.rs` moves old days to a cheaper class, and `cleanup.rs` removes expired and replaced objects.
 //! - [`ArchiveView`] (`view.rs`): the archive's index and objects, for a node's storage engine.
 //! - [`merge`] and [`restore`]: the steps of a restore. [`Catalogues`] (`catalogue.rs`) finds its starting point.
 //! - [`Owner`] (`ownership.rs`): the cluster that writes to the bucket.
@@ -35,12 +35,14 @@ mod late_objects;
 pub mod merge;
 mod object;
 mod object_upload;
+mod offline;
 mod ownership;
 mod parquet_export;
 mod parquet_writer;
 mod planning;
 mod reader;
 pub mod restore;
+mod storage_class;
 mod streamed;
 mod tenant_retention;
 mod upload;
@@ -61,6 +63,7 @@ pub use ownership::{NotOwner, Owner};
 pub use parquet_writer::ParquetWriter;
 pub use planning::{due_before, lists_deletions_since};
 pub use reader::ObjectReader;
+pub use storage_class::StorageClass;
 pub use streamed::StreamedObject;
 pub use upload::{ArchiveLeaderState, ArchiveRound, PendingObject, ShardGroup, TenantRetention};
 pub use view::ArchiveView;

@@ -22,6 +22,7 @@ pub(crate) struct ObjectSpec {
     pub(crate) engine: Engine,
     pub(crate) shard: ShardId,
     pub(crate) span: ArchiveSpan,
+    pub(crate) storage_class: Option<String>,
     /// Set if the object has only the late samples of a day.
     pub(crate) late: Option<LateSpec>,
     pub(crate) replaced: Arc<Vec<StoredObject>>,
@@ -56,8 +57,9 @@ pub(crate) enum UploadOutcome {
 pub(crate) async fn upload(bucket: &Bucket, spec: ObjectSpec) -> anyhow::Result<UploadOutcome> {
     let (parts, received) = mpsc::channel(QUEUED_PARTS_MAX);
     let (name, writer) = (spec.name.clone(), ObjectWriter::new(&spec.name, bucket.cipher()));
+    let uploaded = bucket.upload(&name, spec.storage_class.clone(), received);
     let built = tokio::task::spawn_blocking(move || build(&spec, writer, &parts));
-    let (built, uploaded) = tokio::join!(built, bucket.upload(&name, received));
+    let (built, uploaded) = tokio::join!(built, uploaded);
     match (built.context("cannot build an archive object")?, uploaded) {
         (Ok(UploadOutcome::Object(object)), uploaded) => {
             Ok(uploaded.map(|()| UploadOutcome::Object(object))?)
@@ -81,7 +83,8 @@ fn build(
     mut writer: ObjectWriter,
     parts: &mpsc::Sender<Option<Vec<u8>>>,
 ) -> anyhow::Result<UploadOutcome> {
-    let ObjectSpec { name, engine, shard, span, late, replaced, deleted_through, samples_min } = spec;
+    let ObjectSpec { name, engine, shard, span, storage_class, late, replaced, deleted_through, samples_min } =
+        spec;
     let (before, snapshot) = (engine.deleted_through(*shard), engine.snapshot(*shard));
     ensure!(
         [before, engine.deleted_through(*shard)] == [*deleted_through; 2],
@@ -127,6 +130,7 @@ fn build(
         downsampled_series: Some(downsampled_series),
         sample_times: sample_times.filter(|_| downsampled_series == 0),
         deleted_through: *deleted_through,
+        storage_class: storage_class.clone(),
         ..ArchivedObject::default()
     }))
 }

@@ -26,7 +26,7 @@ pub struct Owner {
     pub number: u64,
     /// The cluster.
     pub cluster: ClusterId,
-    /// Whether its object is missing or damaged, so that it is only known from the catalogues.
+    /// Whether its object is missing, damaged or offline, so that it is only known from the catalogues.
     pub is_inferred: bool,
 }
 
@@ -74,7 +74,7 @@ impl Owner {
         if let Some(number) = last {
             match read(bucket, number).await {
                 Ok(cluster) => return Ok(Some(Self { number, cluster, is_inferred: false })),
-                Err(error) if error.is_loss() => damage = Some(error),
+                Err(error) if error.is_loss() || error.is_offline() => damage = Some(error),
                 Err(error) => return Err(error),
             }
         }
@@ -86,6 +86,11 @@ impl Owner {
         Ok(Some(Self { number, cluster: latest.content.cluster, is_inferred: true }))
     }
 
+    /// Whether this owner's object is in an offline storage class.
+    pub async fn is_offline(&self, bucket: &Bucket) -> bool {
+        read(bucket, self.number).await.is_err_and(|error| error.is_offline())
+    }
+
     /// Whether a cluster has ever been the owner.
     ///
     /// # Errors
@@ -94,7 +99,7 @@ impl Owner {
         for number in numbers(bucket).await? {
             match read(bucket, number).await {
                 Ok(owner) if owner == cluster => return Ok(true),
-                Err(error) if !error.is_loss() => return Err(error),
+                Err(error) if !error.is_loss() && !error.is_offline() => return Err(error),
                 Ok(_) | Err(_) => {}
             }
         }

@@ -7,6 +7,7 @@ use saturn_model::{Selection, WINDOW_MS};
 use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject, IMPORTED_TIERS_PREFIX};
 use saturn_storage::{ArchiveBackend as _, ArchivedRow, has_selected_series};
 
+use crate::error::ArchiveError;
 use crate::index::{
     ArchiveSpan, DAY_MS, StoreWrite, changed_write, deletion_write, objects_in, pending_deletions,
     sample_objects, selections_for, with_late_objects, with_objects,
@@ -19,6 +20,14 @@ const GRACE_MS: i64 = 3_600_000;
 /// restores.
 const HISTORY_MS: i64 = 30 * DAY_MS;
 const HISTORY_MAX: usize = 100;
+
+/// The result of a search for series in an object.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Search {
+    NoMatch,
+    MayMatch,
+    Offline,
+}
 
 /// Whether a catalogue lists all deletions that were made since a time.
 pub fn lists_deletions_since(catalogue: &ArchiveCatalogue, since_ms: i64) -> bool {
@@ -61,7 +70,14 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 continue;
             }
 
-            let needs_rewrite = !self.is_intact(span) || self.unarchived_import(span)?.is_some();
+            let has_import = self.unarchived_import(span)?.is_some();
+            // A node keeps samples raw until the archive has them.
+            let may_lack_samples = local.has_raw || has_import || self.has_lost_object(span);
+            if !may_lack_samples && self.state.offline.contains_key(&span) {
+                continue;
+            }
+
+            let needs_rewrite = !self.is_intact(span) || has_import;
             let is_late =
                 !needs_rewrite && local.day.as_ref().is_some_and(|day| self.lacks_only_late_samples(day));
             let is_current = match self.state.compared.get(&span) {
@@ -78,7 +94,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             if is_current {
                 self.mark_current(span, &local);
             } else {
-                due.push(DueSpan { span, local, is_late });
+                due.push(DueSpan { span, local, is_late, may_lack_samples });
             }
         }
 
@@ -94,8 +110,14 @@ impl<G: ShardGroup> Archiver<'_, G> {
         }
     }
 
-    /// Whether the objects of a span are readable, and have no samples whose deletion is due.
-    fn is_intact(&self, span: ArchiveSpan) -> bool {
+    pub(crate) fn has_lost_object(&self, span: ArchiveSpan) -> bool {
+        objects_in(&self.index, span.range())
+            .iter()
+            .any(|(_, object)| self.round.view.unreadable(object).is_some())
+    }
+
+    /// Whether no object of a span is lost, or has samples whose deletion is due.
+    pub(crate) fn is_intact(&self, span: ArchiveSpan) -> bool {
         let is_waiting = |deletion: &ArchiveDeletion| {
             self.round
                 .deletions_wait_from_ms
@@ -104,10 +126,10 @@ impl<G: ShardGroup> Archiver<'_, G> {
         };
         let due = || self.index.deletions.values().filter(|deletion| !is_waiting(deletion));
 
-        objects_in(&self.index, span.range()).into_iter().all(|(span, object)| {
-            self.round.view.unreadable(object).is_none()
-                && due().all(|deletion| selections_for(deletion, span, object).next().is_none())
-        })
+        !self.has_lost_object(span)
+            && objects_in(&self.index, span.range()).into_iter().all(|(span, object)| {
+                due().all(|deletion| selections_for(deletion, span, object).next().is_none())
+            })
     }
 
     /// If downsampled data was imported into a day since its last upload, returns the entry to write after the next one.
@@ -124,7 +146,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// The spans that have an object, or should have one.
-    fn spans(&self) -> BTreeMap<ArchiveSpan, LocalSpan> {
+    pub(crate) fn spans(&self) -> BTreeMap<ArchiveSpan, LocalSpan> {
         let is_over =
             |span: &ArchiveSpan| span.end.0 + GRACE_MS <= self.round.now_ms.min(self.round.retention_ms);
         let mut spans: BTreeMap<ArchiveSpan, LocalSpan> = sample_objects(&self.index)
@@ -218,7 +240,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 let mut affected = BTreeSet::new();
                 for (span, object) in sample_objects(&self.index).collect::<Vec<_>>() {
                     let selections: Vec<Selection> = selections_for(&known, span, object).cloned().collect();
-                    if !selections.is_empty() && self.may_contain(object, selections).await? {
+                    if !selections.is_empty() && self.search(object, selections).await? != Search::NoMatch {
                         affected.insert(object.revision);
                     }
                 }
@@ -252,12 +274,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
         by_count.max(self.round.retention_ms - HISTORY_MS)
     }
 
-    /// Whether an object may contain series that the selections match.
-    pub(crate) async fn may_contain(
-        &self,
-        object: &ArchivedObject,
-        selections: Vec<Selection>,
-    ) -> Result<bool> {
+    /// Looks in an object for series that the selections match.
+    pub(crate) async fn search(&self, object: &ArchivedObject, selections: Vec<Selection>) -> Result<Search> {
         let mut kinds = vec![ArchivedRow::Names];
         kinds.extend((object.downsampled_series != Some(0)).then_some(ArchivedRow::Downsampled));
 
@@ -267,9 +285,10 @@ impl<G: ShardGroup> Archiver<'_, G> {
             anyhow::Ok(tokio::task::spawn_blocking(search).await??)
         };
         match searching.await {
-            Ok(contains) => Ok(contains),
+            Ok(false) => Ok(Search::NoMatch),
+            Err(error) if ArchiveError::is_offline_object(&error) => Ok(Search::Offline),
             Err(error) if self.is_store_down(&error).await => Err(error),
-            Err(_) => Ok(true),
+            Ok(true) | Err(_) => Ok(Search::MayMatch),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use futures::{Stream, StreamExt as _};
-use saturn_model::{Selection, ShardId};
+use saturn_model::{Days, Selection, ShardId};
 use saturn_ring::{ArchiveIndex, ArchivedObject, TimeRanges};
 use saturn_storage::{
     ArchiveRows, ArchivedRow, Engine, ExportChunk, Importer, ObjectRows as _, ObjectScope, StorageError,
@@ -140,10 +140,11 @@ impl ImportTarget {
     /// their own.
     ///
     /// # Errors
-    /// If the store or the engine fails. If the store refuses an object, the others are imported first.
+    /// If the store or the engine fails. If an object is offline or refused, the others are imported first.
     pub async fn import_complete_days(&self, imports: Vec<Import>) -> Result<TimeRanges> {
         let mut days = TimeRanges::new();
         let mut lost = Vec::new();
+        let mut offline = Days::default();
         let mut refusal = None;
         let mut results = pin!(self.import_all(imports));
         while let Some((Import { span, .. }, result)) = results.next().await {
@@ -154,11 +155,13 @@ impl ImportTarget {
                     tracing::warn!(shard = %self.shard, error, "cannot fill a missing range from the archive");
                     lost.push(ArchiveSpan::day(span.start.0.div_euclid(DAY_MS) * DAY_MS));
                 }
+                Err(error) if ArchiveError::is_offline_object(&error) => offline.insert(span.start.0),
                 Err(error) if ArchiveError::is_unreadable_object(&error) => refusal = Some(error),
                 Err(error) => return Err(error),
             }
         }
 
+        anyhow::ensure!(offline.is_empty(), ArchiveError::Offline(offline.to_string()));
         lost.into_iter().for_each(|day| days.remove(day.range()));
         refusal.map_or(Ok(days), Err)
     }

@@ -9,9 +9,12 @@ use saturn_ring::{ArchiveDeletion, ArchiveIndex, DELETION_MARGIN_MS};
 use serde::{Deserialize, Serialize};
 
 use crate::index::{DAY_MS, StoreWrite, changed_write, deletion_write, sample_objects};
+use crate::planning::Search;
 use crate::upload::{Archiver, ShardGroup, TenantRetention};
 
 const PROGRESS: &str = "archive/expired";
+/// The beginning of the key of the one deletion that waits for offline objects.
+const OFFLINE_PREFIX: &str = "expired-offline-";
 
 /// The value of [`PROGRESS`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,11 +54,7 @@ impl Progress {
                 .map_or(start, |done| done.end.max(start));
 
             self.expired.insert(tenant.clone(), start..end);
-            selections.extend((done < end).then(|| Selection {
-                start: TimestampMs(done),
-                end: TimestampMs(end - 1),
-                ..Selection::whole_tenant(tenant.clone())
-            }));
+            selections.extend(selection(tenant, done..end));
         }
         selections
     }
@@ -65,7 +64,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
     /// Records a deletion of the samples that have newly expired. The round then rewrites their objects.
     ///
     /// A rewrite adds what the node has, and after a change of retention that can still be these samples. So the deletion is
-    /// repeated, with growing pauses, until no object has them.
+    /// repeated, with growing pauses, until no object has them. Offline objects get it once, in the end.
     pub(crate) async fn expire_tenants(&mut self) -> Result<()> {
         let stored = self
             .group
@@ -85,13 +84,19 @@ impl<G: ShardGroup> Archiver<'_, G> {
         }
 
         let mut affected = BTreeSet::new();
+        let mut offline = BTreeSet::new();
         for (span, object) in Vec::from_iter(sample_objects(&self.index)) {
             let overlapping = selections
                 .iter()
                 .filter(|selection| selection.start < span.end && span.start <= selection.end);
             let overlapping = Vec::from_iter(overlapping.cloned());
-            if !overlapping.is_empty() && self.may_contain(object, overlapping).await? {
-                affected.insert(object.revision);
+            if overlapping.is_empty() {
+                continue;
+            }
+            match self.search(object, overlapping).await? {
+                Search::NoMatch => {}
+                Search::MayMatch => _ = affected.insert(object.revision),
+                Search::Offline => _ = offline.insert(object.revision),
             }
         }
 
@@ -111,9 +116,45 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 ArchiveDeletion { selections, objects: Some(affected), ..ArchiveDeletion::default() };
             writes.extend([deletion_write(&key, Some(&deletion)), changed_write(index.changed)]);
             index.deletions.insert(key, deletion);
+        } else if !offline.is_empty() {
+            writes.extend(expire_offline(&mut index, &progress, offline));
         }
         self.write(writes, index).await
     }
+}
+
+/// Replaces the deletion for offline objects with one that also covers these. Nobody may ever thaw them, so the index must
+/// not get an entry for each day.
+fn expire_offline(
+    index: &mut ArchiveIndex,
+    progress: &Progress,
+    mut objects: BTreeSet<u64>,
+) -> Vec<StoreWrite> {
+    let mut writes = Vec::new();
+    let mut at_ms = None;
+    for (key, earlier) in index.deletions.extract_if(.., |key, _| key.starts_with(OFFLINE_PREFIX)) {
+        writes.push(deletion_write(&key, None));
+        objects.extend(earlier.objects.into_iter().flatten());
+        at_ms = earlier.at_ms;
+    }
+
+    let selections =
+        progress.expired.iter().filter_map(|(tenant, times)| selection(tenant, times.clone())).collect();
+    let deletion =
+        ArchiveDeletion { selections, objects: Some(objects), at_ms, ..ArchiveDeletion::default() };
+    index.changed = index.revision() + 1;
+    let key = format!("{OFFLINE_PREFIX}{}", index.changed);
+    writes.extend([deletion_write(&key, Some(&deletion)), changed_write(index.changed)]);
+    index.deletions.insert(key, deletion);
+    writes
+}
+
+fn selection(tenant: &TenantId, times: Range<i64>) -> Option<Selection> {
+    (!times.is_empty()).then(|| Selection {
+        start: TimestampMs(times.start),
+        end: TimestampMs(times.end - 1),
+        ..Selection::whole_tenant(tenant.clone())
+    })
 }
 
 #[cfg(test)]
@@ -137,5 +178,23 @@ mod tests {
         assert_eq!(days(40, false, 101), None);
         assert_eq!(days(40, false, 102), Some(59..60));
         assert_eq!(days(40, true, 102), Some(0..60));
+    }
+
+    #[test]
+    fn offline_objects_share_one_deletion() {
+        let shop = TenantId::new("shop").expect("valid");
+        let mut index = ArchiveIndex::default();
+        for day in 1..=3 {
+            let expired = [(shop.clone(), 0..day * DAY_MS)].into();
+            expire_offline(
+                &mut index,
+                &Progress { upgraded_ms: 0, expired, attempts_ms: None },
+                [day.unsigned_abs()].into(),
+            );
+        }
+
+        let [deletion] = Vec::from_iter(index.deletions.values())[..] else { panic!("{index:?}") };
+        assert_eq!(deletion.objects, Some([1, 2, 3].into()));
+        assert_eq!(deletion.selections, Vec::from_iter(selection(&shop, 0..3 * DAY_MS)));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use saturn_model::{ShardId, TenantId};
+use saturn_model::{Days, ShardId, TenantId};
 use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, ClusterId};
 use saturn_storage::{DayState, Engine, KeyValue, StoredObject};
 use sha2::{Digest as _, Sha256};
@@ -19,6 +19,7 @@ use crate::index::{
 use crate::object_upload::{self, ObjectSpec, UploadOutcome};
 use crate::ownership::{self, NotOwner, Owner};
 use crate::parquet_export;
+use crate::storage_class::StorageClass;
 use crate::view::ArchiveView;
 
 /// Time between two listings of a shard's objects.
@@ -75,11 +76,22 @@ pub struct ArchiveLeaderState {
     pub(crate) compacted: HashMap<ArchiveSpan, (u64, u64)>,
     /// The same versions for spans that cannot be rewritten without losing samples, with the reason.
     rejected: HashMap<ArchiveSpan, ((u64, u64), String)>,
+    /// The spans that lack no samples, and that were found offline since the last listing, with the days to thaw.
+    pub(crate) offline: HashMap<ArchiveSpan, Days>,
+    /// Those of their days that have deleted or expired samples.
+    pub offline_deletions: Days,
+    /// The days that could not be moved to their storage class, each with the error, or with `None` if it is offline.
+    pub(crate) unmoved: BTreeMap<ArchiveSpan, Option<String>>,
     /// Why the last cleanup could not delete objects. That holds up nothing else.
     pub cleanup_error: Option<String>,
 }
 
 impl ArchiveLeaderState {
+    /// Why a day could not be moved to its storage class. That holds up nothing else.
+    pub fn storage_class_error(&self) -> Option<String> {
+        self.unmoved.values().find_map(Clone::clone)
+    }
+
     /// Makes the next round compare the index with a listing of the store.
     pub fn request_listing(&mut self) {
         self.listed = None;
@@ -130,6 +142,10 @@ pub struct ArchiveRound<'a> {
     pub parquet_tenants: BTreeSet<TenantId>,
     /// The tenants whose samples leave the archive before those of the others.
     pub tenant_retentions: BTreeMap<TenantId, TenantRetention>,
+    /// The class of old days, if they have one of their own.
+    pub storage_class: Option<&'a StorageClass>,
+    /// Whether a day is rewritten only because it has reached the age for that class.
+    pub moves_old_day: bool,
     /// For shard 0: the settings of the cluster, as JSON.
     pub settings: Option<Vec<u8>>,
     /// Whether lost objects are replaced with the samples that the nodes have, even if those are fewer.
@@ -163,6 +179,8 @@ pub(crate) struct DueSpan {
     pub(crate) local: LocalSpan,
     /// Whether it is enough to upload the late samples of the day.
     pub(crate) is_late: bool,
+    /// Otherwise its objects have all samples, and at most some that are deleted.
+    pub(crate) may_lack_samples: bool,
 }
 
 /// When the entries of the shard store are uploaded.
@@ -229,6 +247,16 @@ impl<G: ShardGroup> Archiver<'_, G> {
         }
 
         let pending = self.archive_due_spans().await?;
+        if self.round.moves_old_day && self.round.storage_class.is_some() {
+            self.move_old_day().await?;
+        }
+        let mut to_thaw = Days::default();
+        self.state
+            .offline
+            .iter()
+            .filter(|(span, _)| !self.is_intact(**span))
+            .for_each(|(_, days)| to_thaw.join(days));
+        self.state.offline_deletions = to_thaw;
         self.narrow_deletions().await?;
         self.write_catalogue().await?;
         if let Some(listing) = listing {
@@ -268,6 +296,12 @@ impl<G: ShardGroup> Archiver<'_, G> {
                     continue;
                 }
                 Ok(Some(loss)) => (loss, true),
+                // Reads and restores leave out its deleted samples meanwhile, so the archive is complete.
+                Err(error) if ArchiveError::is_offline_object(&error) && !next.may_lack_samples => {
+                    let days = self.days_to_thaw([next.span]).await;
+                    self.state.offline.insert(next.span, days);
+                    continue;
+                }
                 Err(error) => {
                     failures += u32::from(ArchiveError::is_outage(&error));
                     if failures == FAILURES_MAX
@@ -286,7 +320,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Brings a span up to date. If that would lose samples, returns the reason instead.
-    async fn archive_span(&mut self, due: &DueSpan) -> Result<Option<String>> {
+    pub(crate) async fn archive_span(&mut self, due: &DueSpan) -> Result<Option<String>> {
         let is_done = match &due.local.day {
             Some(day) if due.is_late => self.archive_late_samples(day).await?,
             _ => false,
@@ -406,7 +440,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let ArchiveRound { shard, accepts_loss, .. } = self.round;
         let versions = (version, self.revision_of(span));
         let existing = objects_in(&self.index, span.range());
-        let is_lost = existing.iter().any(|(_, object)| self.round.view.unreadable(object).is_some());
+        let is_lost = self.has_lost_object(span);
         if let Some((_, reason)) =
             self.state.rejected.get(&span).filter(|(then, _)| *then == versions && is_lost && !accepts_loss)
         {
@@ -416,6 +450,10 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let samples: u64 = existing.iter().map(|(_, object)| object.samples).sum();
         self.group.fetch_missing_samples(span).await?;
         let (replaced, lost) = self.load(span.range()).await?;
+        let mut edges = Vec::new();
+        for edge in self.parquet_edges(span) {
+            edges.extend(self.load(edge).await?.0);
+        }
         let accepted: u64 = lost.iter().filter(|_| accepts_loss).map(|(samples, _)| samples).sum();
         let (key, replaced) = (span.key(), Arc::new(replaced));
         let spec = ObjectSpec {
@@ -423,6 +461,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             engine: self.round.engine.clone(),
             shard,
             span,
+            storage_class: self.storage_class_of(span),
             late: None,
             replaced: Arc::clone(&replaced),
             deleted_through: self.deletions.through,
@@ -447,7 +486,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         }
         // A day is not revisited once it is in the index, so write its Parquet tables first.
         if span.is_day() {
-            self.export_parquet(span, Arc::unwrap_or_clone(replaced)).await?;
+            self.export_parquet(span, Arc::unwrap_or_clone(replaced), edges).await?;
         }
         if object.is_some() || !keys.is_empty() {
             self.replace(&keys, object.map(|object| (key.as_str(), object))).await?;
@@ -456,8 +495,39 @@ impl<G: ShardGroup> Archiver<'_, G> {
         Ok(None)
     }
 
-    /// Writes the Parquet tables of a day. `archived` are the objects that the day's new object replaces.
-    async fn export_parquet(&mut self, day: ArchiveSpan, mut archived: Vec<StoredObject>) -> Result<()> {
+    /// The times before and after a span that its Parquet tables include, if it has any.
+    fn parquet_edges(&self, span: ArchiveSpan) -> Vec<std::ops::Range<i64>> {
+        if !span.is_day() || self.round.parquet_tenants.is_empty() {
+            return Vec::new();
+        }
+        let range = parquet_export::range(span);
+        vec![*range.start()..span.start.0, span.end.0..range.end() + 1]
+    }
+
+    /// The days of the offline objects that a rewrite of these spans reads.
+    pub(crate) async fn days_to_thaw(&self, spans: impl IntoIterator<Item = ArchiveSpan>) -> Days {
+        let mut read = BTreeMap::new();
+        for span in spans {
+            for times in self.parquet_edges(span).into_iter().chain([span.range()]) {
+                read.extend(objects_in(&self.index, times));
+            }
+        }
+
+        let mut probes = Vec::new();
+        for (span, object) in read {
+            probes.push(async move { self.round.view.is_offline(object).await.then_some(span.start.0) });
+        }
+        futures::future::join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    /// Writes the Parquet tables of a day. `archived` are the objects that the day's new object replaces, and `edges` those
+    /// of its [edges](Self::parquet_edges).
+    async fn export_parquet(
+        &mut self,
+        day: ArchiveSpan,
+        mut archived: Vec<StoredObject>,
+        edges: Vec<StoredObject>,
+    ) -> Result<()> {
         let ArchiveRound { shard, view, .. } = self.round;
         let parquet_tenants = self.round.parquet_tenants.clone();
         // A deleted tenant has no settings any more.
@@ -466,10 +536,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let mut outdated: BTreeSet<TenantId> = deleting.collect();
         if !parquet_tenants.is_empty() {
             outdated.extend(parquet_tenants.iter().filter(|_| !archived.is_empty()).cloned());
-            let range = parquet_export::range(day);
-            for edge in [*range.start()..day.start.0, day.end.0..range.end() + 1] {
-                archived.extend(self.load(edge).await?.0);
-            }
+            archived.extend(edges);
             let (engine, tenants) = (self.round.engine.clone(), parquet_tenants.clone());
             let view = Arc::clone(view);
             let tables = tokio::task::spawn_blocking(move || {
@@ -516,4 +583,4 @@ impl<G: ShardGroup> Archiver<'_, G> {
 /// entries again.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot update the archive index")]
-struct WriteFailed;
+pub(crate) struct WriteFailed;

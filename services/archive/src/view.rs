@@ -168,6 +168,14 @@ impl ArchiveView {
         }
     }
 
+    /// Whether an object must be thawed before it can be read.
+    pub(crate) async fn is_offline(&self, object: &ArchivedObject) -> bool {
+        self.bucket()
+            .ranges(&object.name, std::slice::from_ref(&(0..1)))
+            .await
+            .is_err_and(|error| error.is_offline())
+    }
+
     /// Opens an object in the store, bypassing the cache.
     pub(crate) async fn stream(&self, object: &ArchivedObject) -> Result<StreamedObject, ArchiveError> {
         let directory = self.reader.fetch_directory(&object.name, summary(object)).await?;
@@ -345,7 +353,7 @@ impl ArchiveBackend for ArchiveView {
             .map_or(TimestampMs(i64::MIN), |(before, _)| before)
     }
 
-    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Vec<SelectedRows>>, String> {
+    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Option<Vec<SelectedRows>>>, String> {
         let index = self.index(shard);
         let mut objects = Vec::new();
         for (at, ArchivedDay { day, .. }) in days.iter().enumerate() {
@@ -363,17 +371,27 @@ impl ArchiveBackend for ArchiveView {
                 .iter()
                 .map(|wanted| self.cached_rows_of(wanted.object, |all| wanted.pages(all, days)));
             let cached = self.runtime.block_on(futures::future::join_all(cached));
-            cached.into_iter().collect::<Option<Vec<_>>>().ok_or(reason)?
+            if cached.contains(&None) {
+                return Err(reason);
+            }
+            cached
         } else {
-            let read =
-                objects.iter().map(|wanted| self.rows_of(wanted.object, |all| wanted.pages(all, days)));
+            let read = objects.iter().map(async |wanted| {
+                match self.rows_of(wanted.object, |all| wanted.pages(all, days)).await {
+                    Err(ArchiveError::Offline(_)) => Ok(None),
+                    rows => rows.map(Some),
+                }
+            });
             self.wait(futures::future::try_join_all(read))?
         };
 
-        let mut selected = vec![Vec::new(); days.len()];
+        let mut selected = vec![Some(Vec::new()); days.len()];
         for (WantedObject { at, span, object }, rows) in objects.into_iter().zip(rows) {
-            let deletions = pending_deletions(&index, span, object);
-            selected[at].push(SelectedRows { start: span.start, rows, deletions });
+            selected[at] = selected[at].take().zip(rows).map(|(mut of_day, rows)| {
+                let deletions = pending_deletions(&index, span, object);
+                of_day.push(SelectedRows { start: span.start, rows, deletions });
+                of_day
+            });
         }
         Ok(selected)
     }

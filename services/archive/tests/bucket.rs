@@ -24,7 +24,7 @@ async fn upload(bucket: &Bucket, name: &str, rows: u32) -> saturn_archive::Objec
         parts.send(None).await.expect("taken");
         summary
     };
-    let (summary, uploaded) = tokio::join!(write, bucket.upload(name, received));
+    let (summary, uploaded) = tokio::join!(write, bucket.upload(name, None, received));
     uploaded.expect("uploaded");
     summary
 }
@@ -107,7 +107,7 @@ async fn incomplete_upload_creates_no_object() {
     let (parts, received) = mpsc::channel(4);
     parts.send(Some(vec![1; 100])).await.expect("taken");
     drop(parts);
-    assert!(bucket.upload("o", received).await.is_err());
+    assert!(bucket.upload("o", None, received).await.is_err());
     assert_eq!(bucket.list("").await.expect("listed"), []);
 }
 

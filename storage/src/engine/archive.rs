@@ -67,11 +67,11 @@ pub trait ArchiveBackend: std::fmt::Debug + Send + Sync {
     fn evict_before(&self, shard: ShardId) -> TimestampMs;
 
     /// For each day, reads the rows that [`ArchivedDay::select`] chooses from its object, and from those with its late
-    /// samples. Blocks.
+    /// samples. A day is `None` if one of them is in an offline storage class. Blocks.
     ///
     /// # Errors
     /// As with [`ArchiveBackend::objects`].
-    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Vec<SelectedRows>>, String>;
+    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Option<Vec<SelectedRows>>>, String>;
 }
 
 /// Compares days with the other replicas of the engine's shards.

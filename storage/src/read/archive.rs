@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use saturn_model::{Selection, TimestampMs};
+use saturn_model::{Days, Selection, TimestampMs, UnreadRange};
 
 use crate::engine::archive::{ArchiveRows, ArchivedDay, ArchivedRow, SelectedRows};
 use crate::error::{StorageError, check_may_block};
@@ -43,7 +43,13 @@ impl<'a> Scan<'a> {
         Ok(ArchivedSource { reader, mask: source.mask.with_tombstones(tombstones), named })
     }
 
-    /// Fetches the archived pages of the next batch of series. If the archive is unavailable, the local
+    fn mark_unread(&mut self, position: usize, offline: Days) {
+        let SegmentSource { segment, unread, .. } = &mut self.sources[position];
+        let span = (segment.first_ms.max(*self.range.start()), segment.last_ms.min(*self.range.end()));
+        *unread = UnreadRange { span: Some(span), offline };
+    }
+
+    /// Fetches the archived pages of the next batch of series. For a day that the archive does not give, the local
     /// downsampled data is read instead, and the result reports the missing time range.
     pub(super) fn fetch_archived(&mut self) -> Result<(), StorageError> {
         let Some(archive) = self.store.archive.get().filter(|_| self.hints.needs_raw_samples()) else {
@@ -64,7 +70,7 @@ impl<'a> Scan<'a> {
             self.sources.iter_mut().enumerate().filter(|(_, source)| source.segment.is_downsampled)
         {
             source.archived.clear();
-            source.is_unread = false;
+            source.unread = UnreadRange::default();
             let segment = &source.segment;
             let of_day = next.iter().filter(|(_, ordinal)| segment.ordinals.contains(*ordinal));
             let mut series: Vec<SeriesKey> = of_day.map(|(key, _)| *key).collect();
@@ -81,14 +87,18 @@ impl<'a> Scan<'a> {
         check_may_block()?;
         match archive.pages(self.shard.id, &days) {
             Ok(pages) => {
-                for (position, objects) in positions.into_iter().zip(pages) {
+                for ((position, wanted), objects) in positions.into_iter().zip(&days).zip(pages) {
+                    let Some(objects) = objects else {
+                        self.mark_unread(position, Days::from_iter([wanted.day.0]));
+                        continue;
+                    };
                     let opened =
                         objects.into_iter().map(|rows| self.open_archived(&self.sources[position], rows));
                     self.sources[position].archived = opened.collect::<Result<_, _>>()?;
                 }
             }
             Err(error) => {
-                positions.into_iter().for_each(|position| self.sources[position].is_unread = true);
+                positions.into_iter().for_each(|position| self.mark_unread(position, Days::default()));
                 self.store.metrics.archive_failures.inc();
                 tracing::debug!(
                     error,

@@ -1,5 +1,7 @@
-//! System tests with an S3 server and DuckDB.
+//! System tests with object stores and DuckDB.
 
 mod backup;
 mod crash;
 mod refusals;
+mod storage_classes;
+mod tiered_store;

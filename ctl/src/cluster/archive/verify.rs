@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use saturn_archive::{
-    ArchiveError, ArchiveSpan, Bucket, Catalogue, Catalogues, Cipher, ObjectReader, ObjectSummary, Owner,
-    StreamedObject, shard_directory,
+    ArchiveError, ArchiveSpan, Bucket, Catalogue, Catalogues, Cipher, ListedObject, ObjectReader,
+    ObjectSummary, Owner, StreamedObject, shard_directory,
 };
-use saturn_model::{ShardId, TimestampMs, format_bytes};
+use saturn_model::{Days, ShardId, TimestampMs, format_bytes};
 use saturn_proto::report::ArchiveReport;
 use saturn_ring::ArchivedObject;
 use serde::Serialize;
@@ -55,9 +55,18 @@ struct VerifyReport {
     samples: u64,
     bytes: u64,
     damage: Vec<String>,
-    /// The errors of the objects that the store has not served.
+    /// The number of objects in an offline storage class. Only their size is checked, and no other figure includes them.
+    offline_objects: u64,
+    /// Their days.
+    #[serde(skip_serializing_if = "Days::is_empty", serialize_with = "as_text")]
+    offline_days: Days,
+    /// The errors of the other objects that the store has not served.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unchecked: Vec<String>,
+}
+
+fn as_text<S: serde::Serializer>(days: &Days, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(days)
 }
 
 /// The result for one shard.
@@ -149,18 +158,30 @@ async fn check_shard(
         Err(error) => return Err(error.into()),
     };
 
-    outcome.report.damage = unlisted_objects(reader.bucket(), shard, &catalogue).await?;
+    let listing = reader.bucket().list(&shard_directory(shard)).await?;
+    outcome.report.damage = unlisted_objects(reader.bucket(), shard, &catalogue, &listing).await?;
     outcome.stated_shards = catalogue.content.shards;
     outcome.report.shards = 1;
     for (key, object) in catalogue.content.index.objects {
         show(&key);
-        outcome.report.objects += 1;
-        outcome.report.bytes += object.bytes;
-        let name = object.name.clone();
-        let counted = match ArchiveSpan::of_key(&key) {
+        let ArchivedObject { name, bytes, .. } = object.clone();
+        let span = ArchiveSpan::of_key(&key);
+        let counted = match span {
             Some(span) => check(reader, span.start, object).await,
             None => reader.bucket().read(&name).await.map(|_| (0, 0)).map_err(Into::into),
         };
+        if let Some(span) = span.filter(|_| counted.as_ref().is_err_and(ArchiveError::is_offline_object)) {
+            outcome.report.offline_objects += 1;
+            outcome.report.offline_days.insert(span.start.0);
+            if listing.iter().any(|found| found.name == name && found.bytes != bytes) {
+                outcome.report.damage.push(format!("the offline object {name} does not have {bytes} bytes"));
+                outcome.damaged.push(name);
+            }
+            continue;
+        }
+
+        outcome.report.objects += 1;
+        outcome.report.bytes += bytes;
         match counted {
             Ok((series, samples)) => {
                 outcome.report.series += series;
@@ -186,15 +207,15 @@ async fn unlisted_objects(
     bucket: &Bucket,
     shard: ShardId,
     catalogue: &Catalogue,
+    listing: &[ListedObject],
 ) -> anyhow::Result<Vec<String>> {
-    let listing = bucket.list(&shard_directory(shard)).await?;
-    if catalogue.unlisted_objects(shard, &listing).is_empty() {
+    if catalogue.unlisted_objects(shard, listing).is_empty() {
         return Ok(Vec::new());
     }
 
     tokio::time::sleep(CATALOGUE_WAIT).await;
     let latest = Catalogues::list(bucket, shard).await?.latest().await?;
-    let unlisted = latest.as_ref().unwrap_or(catalogue).unlisted_objects(shard, &listing);
+    let unlisted = latest.as_ref().unwrap_or(catalogue).unlisted_objects(shard, listing);
     Ok(unlisted
         .iter()
         .map(|name| format!("no catalogue lists {name} (err-saturn-archive-incomplete)"))
@@ -206,8 +227,17 @@ async fn summarize(bucket: &Bucket, checks: &BTreeMap<ShardId, ShardCheck>) -> a
     let owner = Owner::read(bucket).await?;
 
     let mut all = VerifyReport::default();
-    for VerifyReport { shards, objects, series, samples, bytes, damage, unchecked } in
-        checks.values().map(|check| &check.report)
+    for VerifyReport {
+        shards,
+        objects,
+        series,
+        samples,
+        bytes,
+        damage,
+        offline_objects,
+        offline_days,
+        unchecked,
+    } in checks.values().map(|check| &check.report)
     {
         all.shards += shards;
         all.objects += objects;
@@ -215,6 +245,8 @@ async fn summarize(bucket: &Bucket, checks: &BTreeMap<ShardId, ShardCheck>) -> a
         all.samples += samples;
         all.bytes += bytes;
         all.damage.extend_from_slice(damage);
+        all.offline_objects += offline_objects;
+        all.offline_days.join(offline_days);
         all.unchecked.extend_from_slice(unchecked);
     }
 
@@ -226,7 +258,11 @@ async fn summarize(bucket: &Bucket, checks: &BTreeMap<ShardId, ShardCheck>) -> a
             format!("shard {shard} of {stated} has no catalogue (err-saturn-archive-incomplete)")
         }),
     );
-    if owner.is_none_or(|owner| owner.is_inferred) {
+    let has_owner = match owner {
+        Some(owner) => !owner.is_inferred || owner.is_offline(bucket).await,
+        None => false,
+    };
+    if !has_owner {
         all.damage.push("the object that names the archive's owner is missing or damaged".to_owned());
     }
     Ok(all)
@@ -255,8 +291,16 @@ fn describe(report: &VerifyReport) -> String {
     );
     report.damage.iter().for_each(|what| text += &format!("DAMAGED: {what}\n"));
     report.unchecked.iter().for_each(|why| text += &format!("NOT CHECKED: {why}\n"));
+    if report.offline_objects > 0 {
+        let objects = pluralize(report.offline_objects, "object");
+        text += &format!("OFFLINE: checked only the size of {objects} of {}\n", report.offline_days);
+    }
     if report.damage.is_empty() && report.unchecked.is_empty() {
-        text += "the archive is intact\n";
+        text += if report.offline_objects > 0 {
+            "all other objects are intact\n"
+        } else {
+            "the archive is intact\n"
+        };
     }
     text
 }

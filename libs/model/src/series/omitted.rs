@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::sketch::Sketch;
+use crate::Days;
 
 /// The time windows `(end - range, end]` in which a query evaluates a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -69,21 +70,27 @@ pub struct OmittedSamples {
     /// The evaluated times at which the remaining data is too coarse to give the same result as the raw
     /// samples.
     pub resolutions: Resolutions,
-    /// The time range in which the query needs samples from an archive that was unavailable.
+    /// The samples that the query needs from the archive, and did not get.
     pub unread: UnreadRange,
     /// Whether the series has no downsampled data, and a cache has omitted only samples that its windows do not need.
     pub is_condensed: bool,
 }
 
-/// The first and the last millisecond of the samples that could not be read, if there are any.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct UnreadRange(pub Option<(i64, i64)>);
+/// The archived samples that could not be read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UnreadRange {
+    /// Their first and their last millisecond, if there are any.
+    pub span: Option<(i64, i64)>,
+    /// Those of their days that are in an offline storage class.
+    pub offline: Days,
+}
 
 impl UnreadRange {
-    /// Returns the smallest range that covers both.
-    #[must_use]
-    pub fn join(self, other: Self) -> Self {
-        Self(self.0.into_iter().chain(other.0).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))))
+    /// Extends the range so that it covers another one.
+    pub fn join(&mut self, other: &Self) {
+        let Some((first, last)) = other.span else { return };
+        self.span = Some(self.span.map_or((first, last), |own| (own.0.min(first), own.1.max(last))));
+        self.offline.join(&other.offline);
     }
 }
 
@@ -306,7 +313,7 @@ impl OmittedSamples {
         }
         joined.differs |= other.differs || !is_same;
         joined.resolutions.join(&other.resolutions);
-        joined.unread = self.unread.join(other.unread);
+        joined.unread.join(&other.unread);
         joined
     }
 }

@@ -134,7 +134,7 @@ impl SeriesColumns {
         self.merge(&other.timestamps, &other.values);
         self.merge_histograms(&others.timestamps, &others.values);
         self.omitted.resolutions.join(&other.resolutions());
-        self.omitted.unread = self.omitted.unread.join(other.omitted.unread);
+        self.omitted.unread.join(&other.omitted.unread);
         // Reads record all resolutions with the floats, including those of histograms.
         self.histograms.omitted.resolutions.join(&self.omitted.resolutions);
         floats.apply(&mut self.timestamps, &mut self.values, &mut self.omitted);

@@ -13,8 +13,8 @@ use saturn_archive::merge::knows;
 use saturn_archive::restore::{Import, ImportTarget, imports};
 use saturn_archive::{ArchiveError, Catalogue, DAY_MS};
 use saturn_cluster::{ArchiveSource, RestoreStep, Serving};
-use saturn_model::{ShardId, TimestampMs};
-use saturn_ring::{ArchiveDeletion, ArchiveIndex, TimeRanges};
+use saturn_model::{Days, ShardId, TimestampMs};
+use saturn_ring::{ArchiveDeletion, ArchiveIndex, LossCause, TimeRanges};
 use saturn_storage::ObjectScope;
 
 use super::job::RestoreJob;
@@ -94,10 +94,25 @@ impl Archiver {
         wanted.sort_by_key(|import| Reverse(import.span));
         self.restores.lock().expect_objects(job.request.id, &wanted);
 
+        // Going back in time changes nothing in a day that the nodes have, and in which nothing was deleted since.
+        let missing = serving.cluster.missing_ranges(shard);
+        let lacking: TimeRanges = missing
+            .iter()
+            .filter(|missing| missing.cause == LossCause::Restore)
+            .map(|missing| missing.range.clone())
+            .collect();
+        let is_unaffected = |import: &Import| {
+            let times = import.span.range();
+            job.request.options.at_ms.is_some()
+                && !lacking.overlaps(&times)
+                && is_among(import, &imports(&index, &times, i64::MIN))
+        };
+
         let mut step = RestoreStep { done: [range].into(), ..RestoreStep::default() };
         let mut left: Vec<Range<i64>> = wanted.iter().rev().map(|import| import.span.range()).collect();
         let archived: TimeRanges = wanted.iter().map(Import::sample_times).collect();
         let mut awaited = TimeRanges::new();
+        let mut offline = Days::default();
         let (mut failures, mut has_progress) = (0, false);
         let target = self.target(&serving, shard, deleted_through);
         let mut results = pin!(target.import_all(wanted));
@@ -109,10 +124,17 @@ impl Archiver {
                     failures = 0;
                     has_progress = true;
                 }
+                Err(error) if ArchiveError::is_offline_object(&error) && is_unaffected(&import) => {
+                    self.restores.lock().count_object(&import, 0);
+                }
                 Err(error) => {
                     failures += u32::from(!ArchiveError::is_unreadable_object(&error));
                     if ArchiveError::is_lost_object(&error) {
                         record_loss(&mut step, &import, &error);
+                    } else if ArchiveError::is_offline_object(&error) {
+                        self.restores.lock().await_thaw(&import);
+                        offline.insert(import.span.start.0);
+                        awaited.insert(import.span.range());
                     } else {
                         step.obstacle = Some(format!("{error:#}"));
                         awaited.insert(import.span.range());
@@ -128,6 +150,11 @@ impl Archiver {
             }
         }
 
+        if !offline.is_empty() {
+            let reasons =
+                std::iter::once(ArchiveError::Offline(offline.to_string()).to_string()).chain(step.obstacle);
+            step.obstacle = Some(Vec::from_iter(reasons).join("; "));
+        }
         // A restore that is still making progress has not failed.
         if failures < FAILURES_MAX && !left.is_empty() {
             step.obstacle = None;
@@ -158,10 +185,7 @@ impl Archiver {
             };
             let current = std::mem::replace(&mut wanted, imports(&earlier, range, job.request.raw_from_ms()));
             // Queries read raw samples only from the current objects.
-            let is_current = |import: &Import| {
-                current.iter().any(|now| now.object.name == import.object.name && now.deletions.is_empty())
-            };
-            wanted.iter_mut().for_each(|import| import.wants_raw |= !is_current(import));
+            wanted.iter_mut().for_each(|import| import.wants_raw |= !is_among(import, &current));
 
             let was_made = |deletion: &&ArchiveDeletion| {
                 deletion.at_ms.is_some_and(|made_ms| made_ms <= at_ms) && !knows(&earlier, deletion)
@@ -187,6 +211,11 @@ impl Archiver {
         wanted.extend(displaced);
         Ok(wanted)
     }
+}
+
+/// Whether `current` has the object of an import, with none of its samples deleted.
+fn is_among(import: &Import, current: &[Import]) -> bool {
+    current.iter().any(|now| now.object.name == import.object.name && now.deletions.is_empty())
 }
 
 fn apply_deletions<'a>(imports: &mut [Import], deletions: impl Iterator<Item = &'a ArchiveDeletion>) {

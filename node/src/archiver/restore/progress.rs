@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 
+use saturn_archive::ArchiveError;
 use saturn_archive::restore::Import;
+use saturn_model::Days;
 use saturn_proto::report::{MissingState, RestoreReport};
 use saturn_ring::LossCause;
 use uuid::Uuid;
@@ -16,12 +18,14 @@ pub(in crate::archiver) struct RestoreProgress {
     id: Option<Uuid>,
     /// By name, with the number of samples once they are imported.
     objects: HashMap<String, Option<u64>>,
+    /// Those that wait for a thaw, with the start of their day or window.
+    offline: HashMap<String, i64>,
 }
 
 impl RestoreProgress {
     pub(in crate::archiver) fn begin(&mut self, id: Uuid) {
         if self.id != Some(id) {
-            *self = Self { id: Some(id), objects: HashMap::new() };
+            *self = Self { id: Some(id), ..Self::default() };
         }
     }
 
@@ -32,6 +36,11 @@ impl RestoreProgress {
 
     pub(super) fn count_object(&mut self, import: &Import, samples: u64) {
         self.objects.insert(import.object.name.clone(), Some(samples));
+        self.offline.remove(&import.object.name);
+    }
+
+    pub(super) fn await_thaw(&mut self, import: &Import) {
+        self.offline.insert(import.object.name.clone(), import.span.start.0);
     }
 }
 
@@ -58,17 +67,26 @@ impl Archiver {
 
         let is_running = unmerged.values().any(Option::is_none)
             || ranges.iter().any(|range| range.state == MissingState::Fetching);
-        let errors =
+        let reasons =
             unmerged.into_values().flatten().chain(ranges.into_iter().filter_map(|range| range.reason));
+        // The reason of a range names only its own days.
+        let offline = Days::from_iter(progress.offline.values().copied());
+        let describe = |reason: String| match reason.contains(ArchiveError::OFFLINE_CODE)
+            && !offline.is_empty()
+        {
+            true => format!(
+                "{}; the restore will resume automatically. To work without these days, run `saturnctl shard accept-loss \
+                 --force`, and restore again after a thaw",
+                ArchiveError::Offline(offline.to_string())
+            ),
+            false => format!("{reason}; the restore will resume automatically"),
+        };
         Some(RestoreReport {
             is_running,
             objects: progress.objects.len() as u64,
             done: progress.objects.values().flatten().count() as u64,
             samples: progress.objects.values().flatten().sum(),
-            error: errors
-                .min()
-                .filter(|_| !is_running)
-                .map(|error| format!("{error}; the restore will resume automatically")),
+            error: reasons.min().filter(|_| !is_running).map(describe),
         })
     }
 }

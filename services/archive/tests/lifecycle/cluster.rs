@@ -337,6 +337,8 @@ impl Cluster {
             retention_ms,
             parquet_tenants: [].into(),
             tenant_retentions: [].into(),
+            storage_class: None,
+            moves_old_day: false,
             settings: None,
             accepts_loss,
             includes_open_windows: false,

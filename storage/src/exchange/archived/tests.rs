@@ -391,14 +391,14 @@ impl ArchiveBackend for MemoryArchive {
         TimestampMs(self.evict_before.unwrap_or(i64::MIN))
     }
 
-    fn pages(&self, _: ShardId, days: &[ArchivedDay]) -> Result<Vec<Vec<SelectedRows>>, String> {
+    fn pages(&self, _: ShardId, days: &[ArchivedDay]) -> Result<Vec<Option<Vec<SelectedRows>>>, String> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let of_day = |wanted: &ArchivedDay| {
             let rows = &self.rows.lock()[&wanted.day];
             let selected = wanted.select(rows.iter().map(|(key, _)| key.as_slice()), false);
             let rows = selected.into_iter().map(|at| rows[at].clone()).collect();
             let deletions = self.days.lock()[&wanted.day].1.deletions.clone();
-            vec![SelectedRows { start: wanted.day, rows, deletions }]
+            Some(vec![SelectedRows { start: wanted.day, rows, deletions }])
         };
         self.respond(days.iter().map(of_day).collect())
     }

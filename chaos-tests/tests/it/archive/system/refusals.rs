@@ -98,9 +98,7 @@ async fn wait_for_obstacle(cluster: &Cluster, code: &str) -> Result<()> {
 }
 
 async fn check_verification(cluster: &Cluster, gate: &Gate) -> Result<()> {
-    for (code, expected) in
-        [("InvalidObjectState", "exit status: 6"), ("RequestTimeTooSkewed", "exit status: 1")]
-    {
+    for (code, expected) in [("AccessDenied", "exit status: 6"), ("RequestTimeTooSkewed", "exit status: 1")] {
         *gate.refusal.lock() = Some(Refusal { code, path: "/day/".to_owned() });
         let said = format!("{:?}", cluster.spawn_saturnctl(0, &["archive", "verify"]).await?);
         ensure!(said.contains(expected) && said.contains(code) && !said.contains("DAMAGED"), "{said}");
@@ -176,9 +174,9 @@ async fn refused_objects_are_awaited_and_never_count_as_lost() -> Result<()> {
     wait_for_obstacle(&cluster, "RequestTimeTooSkewed").await?;
 
     let middle_day = jiff::Timestamp::from_millisecond(first_day() + DAY)?.strftime("/day/%F").to_string();
-    *gate.refusal.lock() = Some(Refusal { code: "InvalidObjectState", path: middle_day });
+    *gate.refusal.lock() = Some(Refusal { code: "AccessDenied", path: middle_day });
     wait_for_day(&cluster, 0, samples_per_day).await?;
-    wait_for_obstacle(&cluster, "InvalidObjectState").await?;
+    wait_for_obstacle(&cluster, "AccessDenied").await?;
 
     *gate.refusal.lock() = None;
     for day in 0..DAYS {
