@@ -118,8 +118,12 @@ test: test-deps test-binaries ## run the unit tests and the cluster tests
 	xtask/test.sh local
 
 .PHONY: test-full
-test-full: system-deps test-binaries $(LAST_RELEASE) ## also run the models, the system tests and the rolling upgrade (root)
+test-full: system-deps test-binaries $(LAST_RELEASE) test-windows ## also run the models, the system tests, the Windows agent and the rolling upgrade (root)
 	SATURN_OLD_SERVER=$(LAST_RELEASE) xtask/test.sh all
+
+.PHONY: test-windows
+test-windows: system-deps ## build the agent for Windows, and test its service under Wine (root)
+	xtask/windows.sh
 
 .PHONY: test-models
 test-models: test-deps test-binaries ## run the seeded models and simulations of storage, the ring, replication and the archive

@@ -23,7 +23,7 @@ unshare --net bash -ec '
 
 echo '/* Written by `make agent-layout`; build.rs says why. */'
 echo 'SECTIONS { .text.usual : { *('
-# The hash in a name changes with each build, and the beginning of a long name is enough.
+# The hashes of crates and the offsets of repeated parts in a name change with each build, and its beginning is enough.
 comm -12 <(sed -n "s/^fn=\([^']*\).*/\1/p" calls | sort -u) <(nm --defined-only -j "$binaries/saturn-agent" | sort -u) |
-    sed -E 's/17h[0-9a-f]{16}E.*//' | cut -c1-80 | sort -u | sed 's/.*/.text*.&*/'
+    sed -E 's/Cs[0-9A-Za-z]{9,11}_/Cs*_/g; s/B[0-9A-Za-z]{1,3}_/B*_/g' | cut -c1-120 | sort -u | sed 's/.*/.text*.&*/'
 echo ') } } INSERT BEFORE .text;'

@@ -53,6 +53,8 @@ if [[ $what == system ]]; then
     PATH=$PATH:/sbin:/usr/sbin need nft nftables
     PATH=$PATH:/sbin:/usr/sbin need debootstrap debootstrap
     need systemd-nspawn systemd-container
+    need x86_64-w64-mingw32-gcc gcc-mingw-w64-x86-64-win32
+    need nasm nasm
 fi
 if [[ $what == kubernetes ]]; then
     for program in containerd runc jq openssl; do need "$program" "$program"; done

@@ -22,18 +22,9 @@ if ! (cd "$downloads" && apt-get download --quiet=2 "${packages[@]}"); then
     exit 1
 fi
 
-# Only Debian unstable has Prometheus 3. Its package lists stay apart from the system's.
+# Only Debian unstable has Prometheus 3.
 unstable=$downloads/unstable
-mkdir -p "$unstable/lists/partial"
-echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${DEBIAN_MIRROR:-http://deb.debian.org/debian} unstable main" >"$unstable/sources.list"
-apt_unstable() {
-    apt-get --quiet=2 -o Dir::Etc::SourceList="$unstable/sources.list" -o Dir::Etc::SourceParts=- \
-        -o Dir::State::Lists="$unstable/lists" -o Dir::Cache="$unstable" -o APT::Sandbox::User=root "$@"
-}
-if ! (cd "$unstable" && apt_unstable update && apt_unstable download prometheus); then
-    echo "cannot download Prometheus 3 from Debian unstable; this needs a current debian-archive-keyring" >&2
-    exit 1
-fi
+"$(dirname "$0")/download-unstable.sh" "$unstable" prometheus
 
 rm -rf "$peers"
 mkdir -p "$peers/bin"

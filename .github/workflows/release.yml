@@ -1,4 +1,4 @@
-# Publishes a release from a tag such as v0.3.0: signed images for two architectures, the chart, packages and checksums.
+# Publishes a release from a tag such as v0.3.0: signed images for two architectures, the chart, packages, the Windows agent and checksums.
 name: Release
 
 on:
@@ -30,7 +30,35 @@ jobs:
         with: {persist-credentials: false, fetch-depth: 0}
       - uses: actions/setup-node@v4
         with: {node-version: 26}
+      - run: rustup toolchain install && rustup target add x86_64-pc-windows-gnu
       - run: make lint test-full
+
+  windows:
+    needs: test
+    runs-on: windows-2025
+    permissions: {contents: read}
+    env:
+      AWS_LC_SYS_PREBUILT_NASM: "1"
+      # A host then needs no Visual C++ runtime.
+      CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS: -Ctarget-feature=+crt-static
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - name: Lint the agent, and test it as a service
+        run: |
+          # Its wrapper of rustc is a shell script.
+          rm .cargo/config.toml
+          rustup toolchain install
+          diskperf -y
+          cargo clippy --locked --package saturn-agent --bins --test windows -- -D warnings
+          cargo test --locked --profile agent --package saturn-agent --test windows
+      - name: Build the agent
+        run: |
+          cargo build --locked --profile agent --package saturn-agent
+          mkdir dist
+          cp target/agent/saturn-agent.exe "dist/saturn-agent-${GITHUB_REF_NAME#v}-windows-amd64.exe"
+      - uses: actions/upload-artifact@v4
+        with: {name: windows, path: dist, if-no-files-found: error}
 
   build:
     needs: test
@@ -91,7 +119,7 @@ jobs:
         with: {name: "${{ matrix.architecture }}", path: dist, if-no-files-found: error}
 
   publish:
-    needs: build
+    needs: [build, windows]
     runs-on: ubuntu-24.04
     permissions: {contents: write, packages: write, id-token: write}
     env:
@@ -110,7 +138,7 @@ jobs:
           helm push "amd64/saturn-$version.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
       - name: Publish the packages
         run: |
-          cp arm64/*arm64* amd64/
+          cp arm64/*arm64* windows/* amd64/
           cd amd64
           rm SHA256SUMS
           sums=$(sha256sum -- *)

@@ -1,19 +1,15 @@
 //! The `check` command: finds the reasons for which `lifecycle.rs` could not start a valid configuration,
 //! without disturbing an agent that is running.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::net::{TcpListener, UdpSocket};
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileTypeExt as _;
-use std::os::unix::net::UnixStream;
-use std::path::Path;
 
 use anyhow::Context as _;
-use rustix::fs::Access;
 
 use crate::config::Config;
 use crate::encryption;
-use crate::lifecycle::status_socket;
+use crate::platform::control::connect_status;
+use crate::platform::sockets::DatagramSocket;
 
 /// A host configuration that accepts every valid remote configuration.
 const PERMISSIVE_HOST: &str = "agent: {remote: {allow: [credentials, paths, endpoints]}}";
@@ -38,10 +34,10 @@ fn can_listen(config: &Config) -> anyhow::Result<()> {
     let settings = &config.agent;
     let statsd = settings.statsd.as_ref();
     // An agent that is running releases its ports before it reloads.
-    let may_be_running = !UnixStream::connect(status_socket(config))
+    let may_be_running = !connect_status(&settings.spool.path)
         .is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused));
     // The sockets stay open, so that two settings with the same port conflict.
-    let mut sockets = Vec::<OwnedFd>::new();
+    let mut sockets = Vec::<socket2::Socket>::new();
     let listen = settings.listen.map(|listen| listen.0);
     let gateway = settings.gateway.as_ref().map(|gateway| gateway.listen.0);
     let is_shared = listen.zip(gateway).is_some_and(|(one, other)| {
@@ -64,16 +60,8 @@ fn can_listen(config: &Config) -> anyhow::Result<()> {
         }
     }
     if let Some(path) = statsd.and_then(|statsd| statsd.socket.as_ref()) {
-        can_create_socket(path)
+        DatagramSocket::check(path)
             .with_context(|| format!("cannot listen on {} (agent.statsd.socket)", path.display()))?;
     }
     Ok(())
-}
-
-fn can_create_socket(path: &Path) -> io::Result<()> {
-    std::os::unix::net::SocketAddr::from_pathname(path)?;
-    if path.metadata().is_ok_and(|old| !old.file_type().is_socket()) {
-        return Err(ErrorKind::AlreadyExists.into());
-    }
-    Ok(rustix::fs::access(path.with_file_name("."), Access::WRITE_OK)?)
 }

@@ -130,7 +130,7 @@ impl HttpClient {
             builder = builder.no_proxy();
         }
         if let Some(socket) = &self.socket {
-            builder = builder.unix_socket(socket.clone());
+            builder = crate::platform::sockets::through_socket(builder, socket)?;
         }
         Ok(self.cached.borrow_mut().insert((builder.build()?, changed)).0.clone())
     }

@@ -10,7 +10,6 @@ mod remote;
 pub(crate) mod units;
 
 use std::collections::{BTreeMap, HashSet};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,6 +18,8 @@ use saturn_formats::prometheus::relabel::RelabelRule;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::platform::files;
+use crate::platform::process::{SCRIPTS_CAN_CHANGE_USER, host_name};
 use agent::{AutoMode, Profile, Settings, WriteProtocol};
 use job::{Global, Job};
 use units::{ConfigDuration, HttpUrl};
@@ -77,10 +78,6 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
     Ok(saturn_formats::yaml::from_str(text)?)
 }
 
-fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
 /// Reads a file and substitutes `${NAME}` for `HOSTNAME` and for each environment variable without lowercase
 /// letters. Other references are kept, because relabel rules use the same syntax for capture groups.
 pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
@@ -96,12 +93,11 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
 
 /// Fails if other users can modify the file, because that would let them run programs as the agent.
 pub(crate) fn ensure_trusted(path: &Path) -> anyhow::Result<()> {
-    let file = std::fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
-        [0, rustix::process::geteuid().as_raw()].contains(&file.uid()) && file.mode() & 0o022 == 0,
-        "other users can change {}, so it is not trusted for running scripts: run chown root and chmod go-w \
-         on it (err-saturn-agent-untrusted-file)",
-        path.display()
+        files::is_trusted(path).with_context(|| format!("cannot read {}", path.display()))?,
+        "other users can change {}, so it is not trusted for running scripts: {} (err-saturn-agent-untrusted-file)",
+        path.display(),
+        files::HOW_TO_TRUST
     );
     Ok(())
 }
@@ -197,8 +193,13 @@ impl Config {
             );
         }
         for script in &agent.exec {
-            let is_absolute = script.command.first().is_some_and(|program| program.starts_with('/'));
+            let is_absolute = script.command.first().is_some_and(|program| Path::new(program).is_absolute());
             ensure!(is_absolute, "the command of script {:?} must start with an absolute path", script.name);
+            ensure!(
+                script.user.is_none() || SCRIPTS_CAN_CHANGE_USER,
+                "script {:?} sets user, which needs Linux",
+                script.name
+            );
         }
         Ok(())
     }
@@ -228,11 +229,12 @@ impl Config {
             .chain(self.scrape_configs.iter().flat_map(Job::http_configs))
             .flat_map(http::HttpConfig::secret_files)
         {
-            if file.metadata().is_ok_and(|file| file.mode() & 0o026 != 0) {
+            if files::is_hidden(file).is_ok_and(|is_hidden| !is_hidden) {
                 tracing::warn!(
-                    file = %file.display(),
-                    "secret file is accessible to other users; run chmod 0640 on it"
-                );
+                                   file = %file.display(),
+                                   "secret file is accessible to other users; {}",
+                files::HOW_TO_HIDE
+                               );
             }
         }
     }

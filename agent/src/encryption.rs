@@ -1,6 +1,6 @@
 //! Opens the key of the spool directory. At the first start with a key, it encrypts the files that are already there.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -10,6 +10,7 @@ use saturn_encryption::{KeyStore, KeyStoreError, SecretFile, Secrets};
 use crate::cipher::Cipher;
 use crate::config::agent::SpoolConfig;
 use crate::output::host_tags;
+use crate::platform::files;
 use crate::{fs_util, spool};
 
 fn secrets(settings: &SpoolConfig) -> anyhow::Result<Option<Secrets>> {
@@ -25,6 +26,12 @@ fn secrets(settings: &SpoolConfig) -> anyhow::Result<Option<Secrets>> {
     let file = SecretFile::read(path.clone()).map_err(|error| {
         anyhow!("agent.spool.encryption_key_file {} {error} (err-saturn-agent-spool-key)", path.display())
     })?;
+    ensure!(
+        files::is_hidden(path)?,
+        "agent.spool.encryption_key_file {} is accessible to other users: {} (err-saturn-agent-spool-key)",
+        path.display(),
+        files::HOW_TO_HIDE
+    );
     Ok(Some(file.secrets))
 }
 
@@ -74,5 +81,5 @@ fn encrypt_directory(directory: &Path, cipher: &Cipher) -> io::Result<()> {
             fs_util::encrypt_state(&path, cipher)?;
         }
     }
-    File::open(directory)?.sync_all()
+    files::sync(directory)
 }

@@ -1,8 +1,9 @@
-//! Heartbeats to the cluster. The agent reports its status, and receives the cluster's time, its host tags and
-//! the remote configuration to run.
+//! Heartbeats to the cluster. The agent reports its status, and receives the cluster's time, its host tags, the
+//! policy for adaptive sampling and the remote configuration to run.
 
 pub(crate) mod trial;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -13,8 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::clock::{ms, now_ms};
 use crate::config::Config;
 use crate::output::Output;
-use crate::sources::host::files::Roots;
-use crate::sources::host::system;
+use crate::platform::host::{self, Roots};
 use trial::RemoteConfigState;
 
 const INTERVAL: Duration = Duration::from_mins(1);
@@ -37,6 +37,12 @@ pub(crate) async fn retire(output: &Output) -> anyhow::Result<()> {
     )
     .await
     .map(drop)
+}
+
+fn facts(roots: &Roots) -> BTreeMap<String, String> {
+    let own = [("version", env!("CARGO_PKG_VERSION")), ("platform", std::env::consts::OS)];
+    let all = own.map(|(name, value)| (name, value.to_owned())).into_iter().chain(host::facts(roots));
+    all.filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 fn update(heartbeat: &mut Heartbeat, output: &Output, remote: &RemoteConfigState) {
@@ -67,9 +73,9 @@ pub(crate) async fn run_heartbeats(
     let interval = settings.heartbeat_interval.map_or(INTERVAL, |time| time.0);
     let mut heartbeat = Heartbeat {
         name: settings.instance.clone(),
-        boot_id: roots.read("proc/sys/kernel/random/boot_id").unwrap_or_default(),
+        boot_id: host::boot_id(roots),
         labels: output.config.global.external_labels.clone(),
-        facts: system::facts(roots),
+        facts: facts(roots),
         interval_ms: u32::try_from(ms(interval)).unwrap_or(u32::MAX),
         takes_config: settings.remote.enabled,
         ..Heartbeat::default()
@@ -91,6 +97,8 @@ pub(crate) async fn run_heartbeats(
         // Retry soon, so that one lost heartbeat does not make the host appear silent.
         failures = if response.is_some() { 0 } else { failures + 1 };
         pause = if failures <= 2 { interval / FAST_HEARTBEAT_FACTOR } else { interval };
+        // Behind a gateway, only a failed heartbeat shows that samples are held up.
+        output.set_sampling(response.as_ref().and_then(|response| response.sampling.clone()));
         let Some(response) = response else { continue };
         if now_ms() - sent_ms < ROUND_TRIP_MS_MAX {
             heartbeat.clock_offset_ms = sent_ms.midpoint(now_ms()).saturating_sub(response.now_ms);

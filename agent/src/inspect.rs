@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,14 +16,12 @@ use crate::client::{self, HttpClient};
 use crate::config::job::Job;
 use crate::exposition::layout::labels_of;
 use crate::exposition::{Exposition, ParseOptions, syntax_of};
-use crate::fs_util;
 use crate::health::Health;
+use crate::platform::Listener;
+use crate::platform::host::{self, Roots};
 use crate::sources::discovery::kubernetes::Candidate;
 use crate::sources::discovery::{self, GroupKey, Progress, TargetConsumer};
-use crate::sources::host::files::{Roots, words};
 use crate::sources::scrape::target::{Target, with_defaults};
-
-const LISTENING: &str = "0A";
 
 /// All discovered targets, including those that relabeling would drop.
 #[derive(Default)]
@@ -101,25 +99,6 @@ pub(crate) async fn explain_targets(job: &Job) -> String {
         .collect()
 }
 
-/// Parses a line of `/proc/net/tcp`. For a listening socket, returns an address that reaches it and the name
-/// of its inode.
-fn listener(line: &str) -> Option<(SocketAddr, String)> {
-    let [_, local, _, LISTENING, _, _, _, _, _, inode, ..] = words(line)[..] else { return None };
-    let (host, port) = local.split_once(':')?;
-    // The address consists of 32-bit words in native byte order.
-    let bytes: Vec<u8> = (0..host.len())
-        .step_by(8)
-        .filter_map(|at| u32::from_str_radix(host.get(at..at + 8)?, 16).ok())
-        .flat_map(u32::to_ne_bytes)
-        .collect();
-    let host = bytes
-        .first_chunk::<16>()
-        .map(|bytes| Ipv6Addr::from(*bytes).to_canonical())
-        .or_else(|| bytes.first_chunk::<4>().map(|bytes| IpAddr::from(*bytes)))?;
-    let host = if host.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { host };
-    Some((SocketAddr::new(host, u16::from_str_radix(port, 16).ok()?), format!("socket:[{inode}]")))
-}
-
 async fn has_metrics(client: &HttpClient, address: SocketAddr) -> anyhow::Result<bool> {
     let request = client.get(&format!("http://{address}/metrics").try_into()?).await?;
     let (mut response, mut exposition) =
@@ -131,31 +110,23 @@ async fn has_metrics(client: &HttpClient, address: SocketAddr) -> anyhow::Result
 
 /// Generates a scrape job for each local program that serves `/metrics`.
 pub(crate) async fn local_jobs(roots: &Roots, instance: &str) -> String {
-    let sockets =
-        ["proc/net/tcp", "proc/net/tcp6"].map(|path| roots.read(path).unwrap_or_default()).join("\n");
-    let listeners: BTreeMap<_, _> = sockets
-        .lines()
-        .filter_map(listener)
-        .map(|(address, inode)| (address.port(), (address, inode)))
-        .collect();
-    let mut programs = BTreeMap::new();
-    for pid in fs_util::list_dir(roots.path("proc/")) {
-        let (directory, name) =
-            (roots.path(&format!("proc/{pid}/fd")), roots.read(&format!("proc/{pid}/comm")));
-        programs.extend(fs_util::list_dir(&directory).iter().filter_map(|file| {
-            Some((directory.join(file).read_link().ok()?.display().to_string(), name.clone()?))
-        }));
+    let mut listeners = BTreeMap::new();
+    for mut listener in host::listeners(roots) {
+        if listener.address.ip().is_unspecified() {
+            listener.address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        listeners.insert(listener.address.port(), listener);
     }
     let client = HttpClient::new(&crate::config::http::HttpConfig {
         follow_redirects: Some(false),
         ..Default::default()
     });
-    let results = join_all(listeners.values().map(|(address, _)| has_metrics(&client, *address))).await;
+    let results = join_all(listeners.values().map(|listener| has_metrics(&client, listener.address))).await;
     let mut jobs: BTreeMap<String, BTreeSet<SocketAddr>> = BTreeMap::new();
-    for ((address, inode), _) in
+    for (Listener { address, program }, _) in
         listeners.values().zip(results).filter(|(_, result)| matches!(result, Ok(true)))
     {
-        jobs.entry(programs.get(inode).cloned().unwrap_or(format!("port-{}", address.port())))
+        jobs.entry(program.clone().unwrap_or(format!("port-{}", address.port())))
             .or_default()
             .insert(*address);
     }

@@ -4,9 +4,8 @@
 //! tasks end and start again.
 
 use std::cell::RefCell;
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,8 +14,6 @@ use anyhow::{Context as _, ensure};
 use http::StatusCode;
 use saturn_formats::collection::Collection;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::UnixListener;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 use tokio::time::{sleep, timeout};
 
@@ -27,9 +24,11 @@ use crate::config::agent::{Burst, Trigger};
 use crate::exposition::local_source::LocalSource;
 use crate::fleet::trial::RemoteConfigState;
 use crate::output::Output;
+use crate::platform::control::{Signals, StatusListener};
+use crate::platform::host::Roots;
+use crate::platform::{Signal, files};
 use crate::server::{self, Request, response};
 use crate::sources::host::HostCollector;
-use crate::sources::host::files::Roots;
 use crate::sources::scrape::group::{MEMBER_PATH, describe_member};
 use crate::sources::{push, scrape, scripts};
 use crate::{encryption, fleet, status};
@@ -39,18 +38,10 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping agent may send its backlog after that. Kubernetes kills a pod after 30 seconds.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(crate) fn status_socket(config: &Config) -> PathBuf {
-    config.agent.spool.path.join("status")
-}
-
 /// Locks the spool directory, because two agents sharing it would corrupt it. Returns `None` if the directory
 /// is unusable, which the spool reports itself.
 fn lock(directory: &Path) -> anyhow::Result<Option<File>> {
-    let Ok(file) =
-        DirBuilder::new().recursive(true).mode(0o700).create(directory).and_then(|()| File::open(directory))
-    else {
-        return Ok(None);
-    };
+    let Ok(file) = files::open_private_directory(directory) else { return Ok(None) };
     let is_taken = matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock));
     ensure!(
         !is_taken,
@@ -68,14 +59,13 @@ enum NextAction {
     ApplyRemote,
 }
 
-/// Runs the agent until SIGTERM or SIGINT. `read` returns the validated local configuration, and is called
-/// again on each SIGHUP.
+/// Runs the agent until it is told to stop. `read` returns the validated local configuration, and is called
+/// again for each reload.
 pub(crate) async fn run(
     read: impl Fn() -> anyhow::Result<(String, Config)>,
     roots: &Roots,
 ) -> anyhow::Result<()> {
-    let (mut term, mut interrupt, mut hangup) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?);
+    let mut signals = Signals::new()?;
     let (mut local, spool) = read().map(|(text, config)| (text, config.agent.spool))?;
     let _lock = lock(&spool.path)?;
     let cipher = encryption::open(&spool)?;
@@ -96,18 +86,16 @@ pub(crate) async fn run(
                 remote = remote.current().map(|current| &current.id),
                 "running"
             );
-            let reloading = async {
-                loop {
-                    hangup.recv().await;
+            let signaled = async {
+                while signals.next().await == Signal::Reload {
                     if let Some((text, _)) = output.health.record("reload", read()) {
                         return NextAction::Reload(text);
                     }
                 }
+                NextAction::Stop(Rc::clone(&output))
             };
             let next = tokio::select! {
-                _ = term.recv() => NextAction::Stop(Rc::clone(&output)),
-                _ = interrupt.recv() => NextAction::Stop(Rc::clone(&output)),
-                next = reloading => next,
+                next = signaled => next,
                 () = fleet::run_heartbeats(&output, roots, &mut remote, &local) => NextAction::ApplyRemote,
             };
             let _ = timeout(FLUSH_TIMEOUT, output.flush()).await;
@@ -142,8 +130,7 @@ pub(crate) async fn run(
     // The spool may not outlive the process, as in a container without a volume.
     tokio::select! {
         _ = timeout(BACKLOG_TIMEOUT, output.deliver_backlog()) => {}
-        _ = term.recv() => {}
-        _ = interrupt.recv() => {}
+        () = async { while signals.next().await != Signal::Stop {} } => {}
     }
     let samples = output.waiting_samples();
     if samples > 0 {
@@ -213,18 +200,21 @@ fn handle_request(request: &Request, output: &Output, latest: &[Collection]) -> 
     }
 }
 
-/// Serves the status on a Unix socket, so that `saturn-agent status` needs no port.
+/// Answers `saturn-agent status`.
 async fn serve_status(output: Rc<Output>) {
-    let path = status_socket(&output.config);
-    let _ = std::fs::remove_file(&path);
-    let Some(listener) =
-        output.health.record(&format!("socket {}", path.display()), UnixListener::bind(&path))
-    else {
-        return;
+    let spool = &output.config.agent.spool.path;
+    let subject = format!("status socket of {}", spool.display());
+    // On Windows, the pipe of the last configuration closes only once the runtime has waited.
+    sleep(Duration::from_millis(1)).await;
+    let mut listener = loop {
+        match output.health.record(&subject, StatusListener::bind(spool)) {
+            Some(listener) => break listener,
+            None => sleep(FLUSH_TIMEOUT).await,
+        }
     };
     loop {
         match listener.accept().await {
-            Ok((mut stream, _)) => {
+            Ok(mut stream) => {
                 _ = timeout(FLUSH_TIMEOUT, stream.write_all(status::status_text(&output).as_bytes())).await
             }
             Err(_) => sleep(FLUSH_TIMEOUT).await,

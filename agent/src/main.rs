@@ -7,6 +7,7 @@
 //!   and tries out remote configurations.
 //! - `health.rs` tracks problems, and `status.rs` reports them. `check.rs` and `inspect.rs` have the
 //!   read-only commands.
+//! - `platform.rs` has all code that differs between Linux and Windows.
 
 mod check;
 mod cipher;
@@ -21,34 +22,34 @@ mod health;
 mod inspect;
 mod lifecycle;
 mod output;
+mod platform;
 mod server;
 mod sources;
 mod spool;
 mod status;
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
-use rustix::process::{Resource, Rlimit};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use config::Config;
 use config::agent::Profile;
 use config::units::Selector;
+use platform::control;
+use platform::host::Roots;
 use sources::host::HostCollector;
-use sources::host::files::Roots;
-
-const DEFAULT_CONFIG_FILE: &str = "/etc/saturn-agent/agent.yml";
 
 /// Collects host metrics, scrapes Prometheus targets and buffers the samples on disk until they are sent.
 #[derive(Parser)]
 #[command(version)]
 struct Cli {
-    /// Configuration file; also accepts a prometheus.yml [default: /etc/saturn-agent/agent.yml].
+    /// Configuration file; also accepts a prometheus.yml [default: /etc/saturn-agent/agent.yml, and on Windows
+    /// %ProgramFiles%\saturn-agent\agent.yml].
     #[arg(long = "config.file", alias = "config", value_name = "FILE", global = true)]
     file: Option<PathBuf>,
     /// Send host metrics to this Saturn URL without a configuration file. Can be repeated.
@@ -131,11 +132,14 @@ impl Cli {
                 text = format!("{name} {}\n", check::verdict(&local, &config)?);
             }
             Command::Status => {
-                let path = lifecycle::status_socket(&config);
-                let response =
-                    std::os::unix::net::UnixStream::connect(&path).and_then(std::io::read_to_string);
-                text = response
-                    .with_context(|| format!("cannot connect to a running agent at {}", path.display()))?;
+                let spool = &config.agent.spool.path;
+                text =
+                    control::connect_status(spool).and_then(std::io::read_to_string).with_context(|| {
+                        format!(
+                            "cannot connect to a running agent with the spool directory {}",
+                            spool.display()
+                        )
+                    })?;
             }
             Command::Once { profile } => {
                 config.agent.host.profile = profile.unwrap_or(config.agent.host.profile);
@@ -176,22 +180,17 @@ impl Cli {
     }
 
     fn run(mut self) -> anyhow::Result<ExitCode> {
-        let logs = tracing_logfmt::builder().with_target(false).layer().with_writer(std::io::stderr);
+        let logs = tracing_logfmt::builder().with_target(false).layer().with_writer(control::log);
         tracing::subscriber::set_global_default(tracing_subscriber::registry().with(self.level).with(logs))?;
         let default_file =
-            Some(Path::new(DEFAULT_CONFIG_FILE)).filter(|file| file.exists() && self.endpoint.is_empty());
-        self.file = self.file.as_deref().or(default_file).map(std::path::absolute).transpose()?;
+            Some(platform::files::default_config()).filter(|file| file.exists() && self.endpoint.is_empty());
+        self.file = self.file.or(default_file).map(std::path::absolute).transpose()?;
         // As in Prometheus, paths in the configuration are relative to its directory.
         if let Some(directory) = self.file.as_ref().and_then(|file| file.parent()) {
             std::env::set_current_dir(directory)
                 .with_context(|| format!("cannot change to directory {}", directory.display()))?;
         }
-        if self.end_with_parent {
-            rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
-        }
-        // Raise the limit on open files, because each target keeps a connection open.
-        let files = rustix::process::getrlimit(Resource::Nofile);
-        let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+        platform::process::prepare(self.end_with_parent)?;
         let runtime =
             tokio::runtime::Builder::new_current_thread().max_blocking_threads(16).enable_all().build()?;
         let text = match &self.command {
@@ -214,9 +213,11 @@ fn main() -> ExitCode {
         report(panic);
         std::process::abort();
     }));
-    Cli::parse().run().unwrap_or_else(|error| {
-        let _ = writeln!(std::io::stderr(), "saturn-agent: {error:#}");
-        ExitCode::FAILURE
+    control::run(|| {
+        Cli::parse().run().unwrap_or_else(|error| {
+            let _ = control::log().write_all(format!("saturn-agent: {error:#}\n").as_bytes());
+            ExitCode::FAILURE
+        })
     })
 }
 

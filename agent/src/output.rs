@@ -9,6 +9,7 @@ pub(crate) mod host_tags;
 mod queues;
 mod receiver;
 mod rewrite;
+mod sampling;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use saturn_formats::collection::{Collection, Dictionary};
+use saturn_formats::fleet::SamplingPolicy;
 
 use crate::cipher::Cipher;
 use crate::clock::{self, Schedule};
@@ -93,6 +95,13 @@ impl Output {
     pub(crate) fn set_host_tags(&self, tags: BTreeMap<String, String>) {
         if let Some(receiver) = self.cluster_receiver() {
             receiver.set_host_tags(tags, &self.cipher);
+        }
+    }
+
+    /// Sets how samples for the cluster may be left out. With `None`, all are sent.
+    pub(crate) fn set_sampling(&self, policy: Option<SamplingPolicy>) {
+        if let Some(receiver) = self.cluster_receiver() {
+            receiver.set_sampling(policy);
         }
     }
 

@@ -25,6 +25,7 @@ use saturn_model::Labels;
 use crate::cipher::Cipher;
 use crate::config::agent::SpoolConfig as Settings;
 use crate::health::Health;
+use crate::platform::files;
 use crate::{clock, fs_util};
 use dictionaries::Dictionaries;
 use record::{Record, StoredRecord};
@@ -83,7 +84,7 @@ pub(crate) fn encrypt_files(directory: &Path, cipher: &Cipher) -> io::Result<()>
     }
 
     dictionaries::encrypt_files(directory, cipher)?;
-    std::fs::File::open(directory)?.sync_all()
+    files::sync(directory)
 }
 
 impl Spool {
@@ -325,10 +326,7 @@ impl Spool {
                     continue;
                 }
                 let bytes = segment.read(index);
-                if bytes
-                    .as_ref()
-                    .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
-                {
+                if bytes.as_ref().is_err_and(files::is_transient) {
                     return (leases, collections);
                 } else if let Some(collection) = bytes.ok().and_then(&mut decode) {
                     segment.entries[index].state = RecordState::InFlight;
@@ -394,10 +392,10 @@ impl Spool {
             );
         }
         move || {
-            paths.iter().try_for_each(|path| match std::fs::File::open(path) {
+            paths.iter().try_for_each(|path| match files::sync(path) {
                 // The file was deleted after delivery in the meantime.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                file => file?.sync_data(),
+                synced => synced,
             })?;
             first_unsynced.fetch_max(current, Ordering::Release);
             Ok(())

@@ -9,24 +9,17 @@ use saturn_formats::prometheus::exposition::put_sample;
 use crate::clock;
 use crate::exposition::Exposition;
 use crate::output::Output;
-use crate::sources::host::files::number;
+use crate::platform::process;
 use crate::spool::SampleCounters;
-
-pub(crate) fn resident_bytes() -> f64 {
-    let pages =
-        std::fs::read_to_string("/proc/self/statm").ok().and_then(|text| number(text.split(' ').nth(1)?));
-    pages.unwrap_or_default() * rustix::param::page_size() as f64
-}
 
 pub(crate) fn own_metrics(output: &Output) -> Exposition {
     let mut metrics = Exposition::default();
     let mut put = |name: &str, labels: &[(&str, &str)], value: f64| {
         metrics.put(&["saturn_agent_", name], labels, value)
     };
-    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     put("build_info", &[("version", env!("CARGO_PKG_VERSION"))], 1.0);
-    put("cpu_seconds_total", &[], (cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000) as f64 / 1000.0);
-    put("resident_memory_bytes", &[], resident_bytes());
+    put("cpu_seconds_total", &[], process::cpu_seconds());
+    put("resident_memory_bytes", &[], process::resident_bytes());
     put("series", &[], output.series() as f64);
     put("spool_encrypted", &[], output.cipher.encrypts().into());
     output.health.metrics().iter().for_each(|(name, value)| put(name, &[], *value));

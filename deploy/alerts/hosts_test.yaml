@@ -307,3 +307,39 @@ tests:
           - {labels: 'ALERTS{alertname="HostSilent", alertstate="firing", severity="page", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="HostAgentLosesSamples", alertstate="firing", severity="ticket", instance="c", result="refused"}', value: 1}
           - {labels: 'ALERTS{alertname="HostAgentSpoolFails", alertstate="firing", severity="ticket", instance="d"}', value: 1}
+
+  - name: Windows hosts have the same alerts
+    interval: 1m
+    input_series:
+      - {series: 'windows_logical_disk_free_bytes{instance="a", volume="C:"}', values: '0x100'}
+      - {series: 'windows_logical_disk_size_bytes{instance="a", volume="C:"}', values: '100x100'}
+      - {series: 'windows_logical_disk_free_bytes{instance="a", volume="D:"}', values: '20x100'}
+      - {series: 'windows_logical_disk_size_bytes{instance="a", volume="D:"}', values: '100x100'}
+      - {series: 'windows_logical_disk_free_bytes{instance="a", volume="HarddiskVolume1"}', values: '0x100'}
+      - {series: 'windows_logical_disk_size_bytes{instance="a", volume="HarddiskVolume1"}', values: '100x100'}
+      - {series: 'windows_memory_available_bytes{instance="a"}', values: '4x100'}
+      - {series: 'windows_memory_physical_total_bytes{instance="a"}', values: '100x100'}
+      - {series: 'windows_net_packets_received_errors_total{instance="a", nic="e"}', values: '0+5x100'}
+      - {series: 'windows_net_packets_outbound_errors_total{instance="a", nic="e"}', values: '0x100'}
+      - {series: 'windows_net_packets_received_total{instance="a", nic="e"}', values: '0+100x100'}
+      - {series: 'windows_net_packets_sent_total{instance="a", nic="e"}', values: '0+100x100'}
+      - {series: 'windows_system_boot_time_timestamp{instance="a"}', values: '-9000x70 4200x30'}
+      - {series: 'windows_service_state{instance="a", service="sql", state="stopped"}', values: '1x100'}
+      - {series: 'windows_service_start_mode{instance="a", service="sql", start_mode="auto"}', values: '1x100'}
+      - {series: 'windows_service_info{instance="a", service="sql", delayed_start="false", trigger_start="false"}', values: '1x100'}
+      - {series: 'windows_service_state{instance="a", service="update", state="stopped"}', values: '1x100'}
+      - {series: 'windows_service_start_mode{instance="a", service="update", start_mode="auto"}', values: '1x100'}
+      - {series: 'windows_service_info{instance="a", service="update", delayed_start="true", trigger_start="false"}', values: '1x100'}
+      - {series: 'windows_service_state{instance="a", service="fax", state="stopped"}', values: '1x100'}
+      - {series: 'windows_service_start_mode{instance="a", service="fax", start_mode="manual"}', values: '1x100'}
+      - {series: 'windows_service_info{instance="a", service="fax", delayed_start="false", trigger_start="false"}', values: '1x100'}
+    promql_expr_test:
+      - expr: count by (alertname, volume, name, nic) (ALERTS{alertstate="firing"})
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="HostDiskFull", volume="C:"}', value: 1}
+          - {labels: '{alertname="HostDiskFillsUp", volume="C:"}', value: 1}
+          - {labels: '{alertname="HostMemoryShort"}', value: 1}
+          - {labels: '{alertname="HostNetworkErrors", nic="e"}', value: 1}
+          - {labels: '{alertname="HostRebooted"}', value: 1}
+          - {labels: '{alertname="HostServiceFailed", name="sql"}', value: 1}

@@ -195,4 +195,14 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn a_tolerance_is_a_percentage_or_a_share() {
+        let parsed = |text: &str| {
+            let (settings, _) = parse_settings(&format!("adaptive_sampling: {{tolerance: {text}}}")).ok()?;
+            Some(settings.adaptive_sampling?.tolerance)
+        };
+        assert_eq!(["1%", "0.01", "0", "20 %"].map(parsed), [0.01, 0.01, 0.0, 0.2].map(Some));
+        assert_eq!(["1", "-1%", "21%", "NaN", "much"].map(parsed), [None; 5]);
+    }
 }

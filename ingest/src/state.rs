@@ -1,10 +1,13 @@
 //! The state that all writes of a node share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
+use saturn_aggregation::LOOKBACK_MS;
 use saturn_api::Limiter;
 use saturn_cluster::{Clock, NodeContext, NodeState};
+use saturn_formats::fleet::SamplingPolicy;
 use saturn_model::{FingerprintCache, MemoryPool, TenantId};
 use tokio::runtime::Handle;
 
@@ -105,6 +108,34 @@ impl Ingest {
         let configs = self.state.serving().ok()?.coordinator.tenants();
         let (settings, _) = self.settings.get(&configs, tenant).ok()?;
         Some(settings.host_tags.clone())
+    }
+
+    /// How an agent may leave out steady samples. `is_selected` says whether a fleet selector matches it.
+    pub fn sampling_policy(
+        &self,
+        tenant: &TenantId,
+        is_selected: impl FnMut(&BTreeMap<String, String>) -> bool,
+    ) -> Option<SamplingPolicy> {
+        let coordinator = &self.state.serving().ok()?.coordinator;
+        let (settings, rules) = self.settings.get(&coordinator.tenants(), tenant).ok()?;
+        let sampling = settings.adaptive_sampling.as_ref().filter(|sampling| sampling.enabled)?;
+        if sampling.except_hosts.iter().any(is_selected) {
+            return None;
+        }
+
+        // After a failure, a rule that keeps its input only in memory expects all of it within one interval.
+        let inputs = rules.all.all().iter().filter(|rule| rules.by_id.contains_key(&rule.id));
+        let inputs = inputs.filter_map(|rule| rule.name_matchers().next());
+        let limits = &coordinator.tenant(tenant).limits;
+        Some(SamplingPolicy {
+            tolerance: sampling.tolerance,
+            // The zeros that an agent sends later are up to this old, and must still be accepted.
+            lookback_ms: limits
+                .lookback_ms()
+                .min(LOOKBACK_MS)
+                .min(i64::try_from(limits.past_max.as_millis() / 2).unwrap_or(i64::MAX)),
+            except_metrics: sampling.except_metrics.iter().chain(inputs).cloned().collect(),
+        })
     }
 
     /// Returns the observed delays of writes, which tell rules how long to wait for samples.

@@ -23,14 +23,14 @@ use std::sync::Arc;
 use anyhow::bail;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use saturn_alerting::{Outage, Outages};
+use saturn_alerting::{Alerting, Outage, Outages};
 use saturn_cluster::families::{Backup, EntryKind, KeyFamily, Quota, Standby, family};
 use saturn_cluster::{
     LeaderMap, Leadership, NodeContext, ServiceCall, ServiceError, Serving, StandbyService,
 };
 use saturn_formats::fleet::Heartbeat;
 use saturn_ingest::{Appender, Ingest};
-use saturn_model::{Fingerprint, ShardId, TenantId};
+use saturn_model::{Fingerprint, Matcher, ShardId, TenantId};
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -52,6 +52,7 @@ pub(crate) struct Fleet {
     node: NodeContext,
     ingest: Ingest,
     appender: Appender,
+    alerting: Arc<Alerting>,
     outages: Arc<Outages>,
     /// The inventories that this node leads.
     loaded: LeaderMap<TenantId, LoadedFleet>,
@@ -102,18 +103,21 @@ struct LoadedFleet {
     phase: u16,
     /// The last outage whose gap in these series has been filled.
     bridged: Option<Outage>,
+    /// The metrics that the tenant's SLOs read. Adaptive sampling begins once they are known.
+    slo_inputs: Option<Vec<Matcher>>,
 }
 
 impl Fleet {
     /// Creates and registers the service.
-    pub(crate) fn new(node: NodeContext, ingest: Ingest, outages: Arc<Outages>) -> Arc<Self> {
+    pub(crate) fn new(node: NodeContext, ingest: Ingest, alerting: Arc<Alerting>) -> Arc<Self> {
         let fleet = Arc::new(Self {
             loaded: node.services.leader_map(),
             coordinating: node.services.leader_map(),
             node,
             appender: ingest.appender(),
             ingest,
-            outages,
+            outages: alerting.outages(),
+            alerting,
             handed_over: Mutex::default(),
             batches: Batches::default(),
         });

@@ -139,7 +139,7 @@ impl NodeServices {
             purging: Default::default(),
         });
         Ok(Self {
-            fleet: Fleet::new(context.clone(), ingest.clone(), alerting.outages()),
+            fleet: Fleet::new(context.clone(), ingest.clone(), Arc::clone(&alerting)),
             alerting,
             context: context.clone(),
             dashboards: Dashboards::new(context.clone(), pool.clone()),

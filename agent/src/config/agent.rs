@@ -274,11 +274,8 @@ pub(crate) struct SpoolConfig {
 
 impl Default for SpoolConfig {
     fn default() -> Self {
-        let system_path = PathBuf::from("/var/lib/saturn-agent");
-        let home =
-            std::env::home_dir().filter(|_| !system_path.exists() && !rustix::process::geteuid().is_root());
         Self {
-            path: home.map_or(system_path, |home| home.join(".local/state/saturn-agent")),
+            path: crate::platform::files::default_spool(),
             max_bytes: ByteSize(256 << 20),
             max_age: ConfigDuration::seconds(86_400),
             encryption_key_file: None,

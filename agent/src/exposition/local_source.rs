@@ -20,7 +20,7 @@ pub(crate) struct LocalSource {
 /// Derives the metric type from the name. The agent's own metrics follow the naming conventions.
 fn metadata_of(name: &str) -> Option<Arc<MetricMetadata>> {
     let begins = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
-    let is_typed = begins(&["node_", "container_", "namedprocess_", "saturn_agent_"])
+    let is_typed = begins(&["node_", "windows_", "container_", "namedprocess_", "saturn_agent_"])
         && !begins(&["node_netstat_", "node_vmstat_", "node_zfs_arc_"]);
     let kind = if name.ends_with("_total") { MetricType::Counter } else { MetricType::Gauge };
     is_typed.then(|| {

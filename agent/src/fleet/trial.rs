@@ -9,8 +9,9 @@ use saturn_formats::fleet::{ConfigOffer, RejectedConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::Cipher;
+use crate::fs_util;
 use crate::output::Output;
-use crate::{fs_util, status};
+use crate::platform::{files, process};
 
 const STARTS_MAX: u8 = 3;
 /// A new configuration may double the series and the memory use. Values up to these thresholds are always
@@ -39,7 +40,7 @@ impl HealthSnapshot {
         let up = jobs.map(|(at, job)| {
             (job.job_name.clone(), targets.values().filter(|target| **target == (Some(at), true)).count())
         });
-        Self { up: up.collect(), series: output.series(), resident_bytes: status::resident_bytes() }
+        Self { up: up.collect(), series: output.series(), resident_bytes: process::resident_bytes() }
     }
 
     /// Fails if the agent is doing worse than `before`. Jobs that no longer exist are ignored, because they
@@ -119,7 +120,7 @@ impl RemoteConfigState {
     fn save(&self) {
         let content = serde_json::to_vec(self).expect("plain data can be written");
         let written = fs_util::write_state(&self.path, &content, &self.cipher);
-        if let Err(error) = written.and_then(|()| std::fs::File::open(&self.path)?.sync_all()) {
+        if let Err(error) = written.and_then(|()| files::sync(&self.path)) {
             tracing::warn!(%error, "cannot save the remote configuration; it will be lost on restart");
         }
     }

@@ -1,5 +1,5 @@
 //! A receiver of samples: the Saturn cluster or a `remote_write` entry. It applies external labels, host tags and write
-//! relabelling to each collection, and adds stale markers.
+//! relabelling to each collection, adds stale markers, and leaves out steady samples.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use saturn_formats::collection::{ABSENT, Collection, Dictionary, DictionaryEntry};
-use saturn_formats::fleet::AGENT_HEADER;
+use saturn_formats::fleet::{AGENT_HEADER, SamplingPolicy};
 use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::STALE_NAN_BITS;
 
@@ -15,6 +15,7 @@ use super::endpoint::{self, Endpoint, QueueKind, Transport};
 use super::host_tags::HostTags;
 use super::queues::SendQueues;
 use super::rewrite::{Rewrite, SourceCache};
+use super::sampling::AdaptiveSampling;
 use crate::cipher::Cipher;
 use crate::client::{self, HttpClient};
 use crate::clock::hash;
@@ -38,6 +39,9 @@ pub(crate) struct Receiver {
     pub(super) entry: Option<usize>,
     /// Only the cluster has any.
     host_tags: RefCell<HostTags>,
+    /// Only the cluster has a policy.
+    sampling: RefCell<AdaptiveSampling>,
+    health: Arc<Health>,
     rewrites: RefCell<SourceCache<Rewrite>>,
     metadata_sent_at: RefCell<SourceCache<Option<Instant>>>,
     synced_at: Cell<Instant>,
@@ -106,6 +110,8 @@ impl Receiver {
             config: Arc::clone(config),
             entry,
             host_tags: host_tags.into(),
+            sampling: RefCell::default(),
+            health: Arc::clone(health),
             rewrites,
             metadata_sent_at,
             synced_at: Instant::now().into(),
@@ -125,12 +131,17 @@ impl Receiver {
         }
     }
 
+    pub(super) fn set_sampling(&self, policy: Option<SamplingPolicy>) {
+        self.sampling.borrow_mut().set_policy(policy);
+    }
+
     pub(super) fn submit(&self, collection: &Collection, queue: QueueKind, pool: &DictionaryPool) {
         let mut collection = self.transform(collection, pool);
         if collection.is_regular {
             self.mark_stale(collection.source, &collection.dictionary, collection.time_ms);
         }
         if collection.values.is_empty() {
+            self.sampling.borrow_mut().forget(collection.source);
             return self.queues.spool.borrow_mut().forget(collection.source);
         }
         let mut metadata_sent_at = self.metadata_sent_at.borrow_mut();
@@ -138,7 +149,13 @@ impl Receiver {
         if metadata_sent_at.is_none_or(|at| at.elapsed() >= METADATA_INTERVAL) {
             (collection.includes_metadata, *metadata_sent_at) = (true, Some(Instant::now()));
         }
-        self.queues.enqueue(collection, queue);
+        let zeros = self.sampling.borrow_mut().thin(
+            &mut collection,
+            &self.queues.spool.borrow(),
+            &self.config,
+            &self.health,
+        );
+        zeros.into_iter().chain([collection]).for_each(|collection| self.queues.enqueue(collection, queue));
         if self.synced_at.get().elapsed() >= SYNC_EVERY {
             self.synced_at.set(Instant::now());
             let spool = self.queues.spool.borrow();
@@ -200,6 +217,7 @@ impl Receiver {
     pub(super) fn forget(&self, source: u64) {
         self.rewrites.borrow_mut().0.remove(&source);
         self.metadata_sent_at.borrow_mut().0.remove(&source);
+        self.sampling.borrow_mut().forget(source);
         self.queues.spool.borrow_mut().forget(source);
     }
 }

@@ -5,8 +5,6 @@ mod gateway;
 mod totals;
 
 use std::cell::RefCell;
-use std::net::SocketAddr;
-use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,12 +12,12 @@ use anyhow::Context as _;
 use saturn_formats::collection::{self, Collection, DictionaryEntry};
 use saturn_formats::decoders::{Point, Points, Statsd, StatsdDialect, Temporality};
 use saturn_model::{METRIC_NAME, MetricType};
-use tokio::net::{UdpSocket, UnixDatagram};
+use tokio::net::UdpSocket;
 use tokio::task::spawn_local;
 
-use super::host::files::{number, words};
 use crate::clock::{self, Schedule, hash};
 use crate::output::{Output, QueueKind};
+use crate::platform::sockets::{DatagramSocket, dropped_packets};
 use totals::{Totals, unlimited_points};
 
 const STATSD_BYTES_MAX: usize = 8 << 20;
@@ -43,16 +41,12 @@ pub(crate) async fn start(output: &Rc<Output>) -> anyhow::Result<()> {
         let socket = UdpSocket::bind(address)
             .await
             .with_context(|| format!("cannot listen on {address} (agent.statsd.listen)"))?;
-        rustix::net::sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES)?;
+        socket2::SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
         spawn_local(Rc::clone(&source).receive(async move |buffer| socket.recv(buffer).await));
     }
     if let Some(path) = statsd.and_then(|statsd| statsd.socket.as_ref()) {
-        if path.metadata().is_ok_and(|old| old.file_type().is_socket()) {
-            std::fs::remove_file(path)?;
-        }
-        let socket = UnixDatagram::bind(path)
+        let socket = DatagramSocket::bind(path)
             .with_context(|| format!("cannot listen on {} (agent.statsd.socket)", path.display()))?;
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o622))?;
         spawn_local(Rc::clone(&source).receive(async move |buffer| socket.recv(buffer).await));
     }
     if let Some(settings) = gateway {
@@ -60,20 +54,6 @@ pub(crate) async fn start(output: &Rc<Output>) -> anyhow::Result<()> {
     }
     spawn_local(source.run());
     Ok(())
-}
-
-/// The number of UDP packets for a port that the kernel dropped because the receive buffer was full.
-fn dropped_packets(address: SocketAddr) -> Option<f64> {
-    let sockets =
-        std::fs::read_to_string(if address.is_ipv4() { "/proc/net/udp" } else { "/proc/net/udp6" }).ok()?;
-    let port = format!(":{:04X}", address.port());
-    number(
-        sockets
-            .lines()
-            .map(words)
-            .find(|words| words.get(1).is_some_and(|local| local.ends_with(&port)))?
-            .last()?,
-    )
 }
 
 impl PushSource {

@@ -1,14 +1,13 @@
 //! Runs programs on a schedule: the scripts in `agent.exec`, and `systemctl` to find failed units.
 //!
-//! No shell is involved. Each run gets its own process group, which is killed when the run ends.
+//! No shell is involved, and a program does not get the agent's environment, which may contain its API key. Each run
+//! gets its own process group, which is killed when the run ends.
 
-use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use rustix::process::{Pid, Resource, Rlimit, Signal};
 use saturn_formats::decoders::{IngestFormat, PointValue, Points};
 use saturn_model::{METRIC_NAME, MemoryPool, decode_label_pairs, text};
 use tokio::io::AsyncReadExt as _;
@@ -20,48 +19,27 @@ use crate::config::ensure_trusted;
 use crate::exposition::local_source::LocalSource;
 use crate::exposition::{Exposition, ParseOptions};
 use crate::output::Output;
+use crate::platform::host::has_systemd;
+use crate::platform::process::{programs, spawn_script};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-const MEMORY_BYTES_MAX: Option<u64> = Some(256 << 20);
-const NICE: i32 = 10;
 
 pub(crate) fn start(output: &Rc<Output>) {
     for at in 0..output.config.agent.exec.len() {
         output.spawn(async move |output| run_periodically(&output, &output.config.agent.exec[at]).await);
     }
-    if output.config.agent.host.profile != Profile::Off && Path::new("/run/systemd/system").exists() {
+    if output.config.agent.host.profile != Profile::Off && has_systemd() {
         output.spawn(failed_units);
     }
 }
 
-struct ProcessGroup(Pid);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        let _ = rustix::process::kill_process_group(self.0, Signal::KILL);
-    }
-}
-
-async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(ExitStatus, Vec<u8>)> {
-    // Clear the environment, because it may contain the agent's API key.
-    command.env_clear().env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .process_group(0)
-        .spawn()
-        .context("cannot start the command")?;
-    let group = ProcessGroup(
-        child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("process has no PID")?,
-    );
-    // Errors are ignored, because the process may have exited already.
-    let _ = rustix::process::setpriority_pgrp(Some(group.0), NICE);
-    let _ = rustix::process::prlimit(
-        Some(group.0),
-        Resource::Data,
-        Rlimit { current: MEMORY_BYTES_MAX, maximum: MEMORY_BYTES_MAX },
-    );
+async fn output_of(
+    command: &mut Command,
+    user: Option<&str>,
+    timeout: Duration,
+) -> anyhow::Result<(ExitStatus, Vec<u8>)> {
+    let (mut child, _group) = spawn_script(command.stdin(Stdio::null()).stdout(Stdio::piped()), user)?;
     let running = async {
         let mut output = Vec::new();
         child
@@ -81,19 +59,11 @@ async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(
 }
 
 async fn run(script: &Script) -> anyhow::Result<Exposition> {
-    ensure_trusted(Path::new(&script.command[0]))?;
+    programs(&script.command).try_for_each(ensure_trusted)?;
     let mut command = Command::new(&script.command[0]);
-    if let Some(user) = &script.user {
-        let users = std::fs::read_to_string("/etc/passwd")?;
-        let entry =
-            users.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|entry| entry[0] == user);
-        let Some([_, _, uid, gid, ..]) = entry.as_deref() else {
-            bail!("user {user} not found in /etc/passwd")
-        };
-        command.uid(uid.parse()?).gid(gid.parse()?);
-    }
+    let timeout = script.timeout.map_or(TIMEOUT, |time| time.0);
     let (status, output) =
-        output_of(command.args(&script.command[1..]), script.timeout.map_or(TIMEOUT, |time| time.0)).await?;
+        output_of(command.args(&script.command[1..]), script.user.as_deref(), timeout).await?;
     let mut metrics = Exposition::default();
     match (script.format, status.code()) {
         (ScriptFormat::Nagios, Some(state @ 0..=3)) => {
@@ -181,6 +151,7 @@ async fn failed_units(outlet: Rc<Output>) {
             Command::new("systemctl")
                 .args(["list-units", "--failed", "--plain", "--no-legend"])
                 .stderr(Stdio::null()),
+            None,
             TIMEOUT,
         )
         .await;

@@ -1,7 +1,7 @@
-//! Stores the dictionaries of regular collections, one file each, with a symlink from each source to its
+//! Stores the dictionaries of regular collections, one file each, with a link from each source to its
 //! latest dictionary.
 //!
-//! After a restart, the symlinks tell the agent which series have disappeared in the meantime. The latest
+//! After a restart, the links tell the agent which series have disappeared in the meantime. The latest
 //! dictionaries also tell it which series another source continues.
 
 use std::cell::OnceCell;
@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cipher::Cipher;
 use crate::fs_util;
+use crate::platform;
 
 const DIRECTORIES: [&str; 2] = ["dictionaries", "sources"];
 
@@ -38,7 +39,7 @@ pub(super) fn encrypt_files(spool: &Path, cipher: &Cipher) -> io::Result<()> {
     for entry in std::fs::read_dir(&directory)? {
         fs_util::encrypt_state(&entry?.path(), cipher)?;
     }
-    std::fs::File::open(directory)?.sync_all()
+    platform::files::sync(&directory)
 }
 
 #[derive(Default)]
@@ -77,7 +78,7 @@ impl Dictionaries {
             this.files.insert(id, this.file(id).metadata().map_or(0, |file| file.len() as usize));
         }
         for source in links.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()) {
-            let target = this.link(source).read_link().unwrap_or_default();
+            let target = platform::files::read_link(&this.link(source)).unwrap_or_default();
             let id = target.file_name().and_then(|name| u128::from_str_radix(name.to_str()?, 16).ok());
             this.sources.insert(source, SourceState { id: id.unwrap_or_default(), ..SourceState::default() });
         }
@@ -191,7 +192,7 @@ impl Dictionaries {
         // The link changes last and atomically, so that after a crash it names a dictionary that exists.
         let new = self.link(source).with_extension("new");
         let _ = std::fs::remove_file(&new);
-        let linked = std::os::unix::fs::symlink(format!("../dictionaries/{id:032x}"), &new);
+        let linked = platform::files::create_link(&new, &format!("../dictionaries/{id:032x}"));
         if linked.and_then(|()| std::fs::rename(new, self.link(source))).is_err() {
             let _ = std::fs::remove_file(self.link(source));
         }

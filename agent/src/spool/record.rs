@@ -14,7 +14,7 @@ const MAGIC: [u8; 2] = [0xa7, 1];
 const ENCRYPTED_MAGIC: [u8; 2] = [0xa7, 2];
 /// The offset of the state byte, the only byte that changes after a record is written. It is excluded from
 /// the checksum.
-pub(super) const STATE_OFFSET: u64 = 2;
+pub(super) const STATE_OFFSET: usize = 2;
 /// The state of a delivered record. Any other value means that the record is pending.
 pub(super) const DELIVERED: u8 = 0xd1;
 const HEADER_BYTES: usize = 11;

@@ -3,14 +3,12 @@
 use std::collections::HashSet;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-
-use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::record::{DELIVERED, Record, STATE_OFFSET, StoredRecord};
 use crate::cipher::Cipher;
 use crate::clock;
+use crate::platform::files;
 
 /// The minimum size that is counted for a record. This bounds the memory of the record index.
 const RECORD_BYTES_MIN: usize = 256;
@@ -37,9 +35,10 @@ pub(super) struct IndexEntry {
 pub(super) struct Segment {
     /// `None` if the segment is in memory because the disk is unusable.
     pub(super) path: Option<PathBuf>,
-    /// The open file. A disk segment keeps it only while records are appended; an in-memory segment always
-    /// does.
+    /// The open file, while records are appended to it.
     file: Option<File>,
+    /// The content of a segment without a file.
+    memory: Vec<u8>,
     len: usize,
     pub(super) entries: Vec<IndexEntry>,
     /// The ids of the dictionary files that the records refer to.
@@ -53,11 +52,9 @@ pub(super) struct Segment {
 
 impl Segment {
     pub(super) fn create(path: Option<PathBuf>) -> io::Result<Self> {
-        let file = match &path {
-            Some(path) => File::options().read(true).write(true).create(true).truncate(true).open(path)?,
-            None => memfd_create("spool", MemfdFlags::CLOEXEC)?.into(),
-        };
-        Ok(Self { path, file: Some(file), began_ms: clock::now_ms(), ..Self::default() })
+        let create = |path| File::options().read(true).write(true).create(true).truncate(true).open(path);
+        let file = path.as_ref().map(create).transpose()?;
+        Ok(Self { path, file, began_ms: clock::now_ms(), ..Self::default() })
     }
 
     /// Opens a segment from an earlier run, and returns it with the number of corrupt bytes.
@@ -99,7 +96,8 @@ impl Segment {
 
     /// Closes the segment for appends.
     pub(super) fn close(&mut self) {
-        self.file.take_if(|_| self.path.is_some());
+        self.file = None;
+        self.memory.shrink_to_fit();
         self.entries.shrink_to_fit();
     }
 
@@ -125,8 +123,17 @@ impl Segment {
             (None, Some(path)) => {
                 work(&File::options().read(true).write(true).open(path).or_else(|_| File::open(path))?)
             }
-            (None, None) => unreachable!("a segment in memory keeps its file"),
+            (None, None) => unreachable!("a segment in memory has no file"),
         }
+    }
+
+    fn write_at(&mut self, bytes: &[u8], start: usize) -> io::Result<()> {
+        if self.path.is_some() {
+            return self.with_file(|file| files::write_all_at(file, bytes, start as u64));
+        }
+        let end = self.memory.len().min(start + bytes.len());
+        self.memory.splice(start..end, bytes.iter().copied());
+        Ok(())
     }
 
     /// Appends a record and returns its index.
@@ -137,7 +144,7 @@ impl Segment {
         cipher: &Cipher,
     ) -> io::Result<usize> {
         let bytes = record.to_bytes(cipher)?;
-        self.with_file(|file| file.write_all_at(&bytes, self.len as u64))?;
+        self.write_at(&bytes, self.len)?;
         self.add_entry(record, self.len..self.len + bytes.len(), state);
         (self.len, self.written_ms) = (self.len + bytes.len(), clock::now_ms());
         Ok(self.entries.len() - 1)
@@ -145,16 +152,17 @@ impl Segment {
 
     pub(super) fn read(&self, index: usize) -> io::Result<Vec<u8>> {
         let IndexEntry { start, len, .. } = self.entries[index];
+        if self.path.is_none() {
+            return Ok(self.memory[start as usize..][..len as usize].to_vec());
+        }
         let mut bytes = vec![0; len as usize];
-        self.with_file(|file| file.read_exact_at(&mut bytes, start.into())).map(|()| bytes)
+        self.with_file(|file| files::read_exact_at(file, &mut bytes, start.into())).map(|()| bytes)
     }
 
     pub(super) fn mark_done(&mut self, index: usize) {
         self.entries[index].state = RecordState::Done;
         // If this write fails, the collection is sent again after a restart.
-        let _ = self.with_file(|file| {
-            file.write_all_at(&[DELIVERED], u64::from(self.entries[index].start) + STATE_OFFSET)
-        });
+        let _ = self.write_at(&[DELIVERED], self.entries[index].start as usize + STATE_OFFSET);
     }
 
     /// Keeps every second regular collection of each source. No record may be leased to a queue.
@@ -190,8 +198,8 @@ impl Segment {
             })?;
             std::fs::rename(from, to)?;
         }
-        (self.file, self.len, self.entries, self.dictionaries) =
-            (new.file, new.len, new.entries, new.dictionaries);
+        (self.memory, self.len, self.entries, self.dictionaries) =
+            (new.memory, new.len, new.entries, new.dictionaries);
         self.close();
         Ok(())
     }

@@ -10,8 +10,10 @@ mod host;
 mod monitors;
 mod partitions;
 mod pushed;
+mod sampling;
 mod scrapes;
 mod staleness;
+mod system;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -136,8 +136,12 @@ impl Cluster {
         self.commit_and_wait(MemberChange::ControlTenant(control), is_done).await
     }
 
-    /// Fails with `what` unless all members support this metadata version.
-    pub(crate) fn require_version(&self, version: u32, what: &str) -> Result<(), ClusterError> {
+    /// Checks that all members support this metadata version.
+    ///
+    /// # Errors
+    ///
+    /// Otherwise, with `what` as the beginning of the message.
+    pub fn require_version(&self, version: u32, what: &str) -> Result<(), ClusterError> {
         if self.0.peer_health.metadata_version().get() >= version {
             return Ok(());
         }

@@ -6,7 +6,6 @@
 use std::borrow::Cow;
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,7 +29,7 @@ struct Enabled {
 }
 
 fn context_of(file: &Path) -> &[u8] {
-    file.file_prefix().unwrap_or_default().as_bytes()
+    file.file_prefix().unwrap_or_default().as_encoded_bytes()
 }
 
 impl Encryption {

@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::data_key::{DataKey, KEY_BYTES};
@@ -84,7 +83,7 @@ impl StoredCopy {
     fn read(path: &Path, masters: &[DataKey]) -> io::Result<Self> {
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Missing),
-            Err(error) if error.raw_os_error() == Some(BAD_SECTOR) => return Ok(Self::Damaged),
+            Err(error) if cfg!(unix) && error.raw_os_error() == Some(BAD_SECTOR) => return Ok(Self::Damaged),
             bytes => bytes?,
         };
         let checked =
@@ -202,7 +201,14 @@ impl KeyStore {
     /// Replaces one copy after the other, so that a power cut leaves each of them old or new.
     fn write(&self, master: &DataKey) -> io::Result<()> {
         for name in COPIES {
-            let mut file = AtomicWriteFile::options().mode(0o600).open(self.directory.join(name))?;
+            #[cfg_attr(
+                windows,
+                expect(unused_mut, reason = "a file inherits the permissions of its directory")
+            )]
+            let mut options = AtomicWriteFile::options();
+            #[cfg(unix)]
+            std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+            let mut file = options.open(self.directory.join(name))?;
             file.write_all(&self.content.wrap(master)?)?;
             file.commit()?;
         }

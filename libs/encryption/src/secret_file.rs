@@ -4,14 +4,15 @@
 //! Secrets are bytes, and are not decoded as text: removing a byte order mark would change the keys of an
 //! existing cluster or archive.
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+#[cfg(unix)]
+mod unix;
+
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::ops::RangeInclusive;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use saturn_model::text::has_byte_order_mark;
-use uuid::Uuid;
 
 /// How long a secret may be, in bytes, without white space around it.
 const SECRET_BYTES: RangeInclusive<usize> = 16..=4096;
@@ -21,12 +22,6 @@ const SECRET_FILE_BYTES_MAX: u64 = 16_384;
 
 /// Maximum number of valid secrets: the old one and the new one during a rotation.
 const SECRETS_MAX: usize = 2;
-
-/// The bits of a file's mode that give access to other users than its owner.
-const OTHERS_MODE_BITS: u32 = 0o077;
-
-/// Those bits of a file that Kubernetes mounts: it belongs to root, and the pod's group may read it.
-const MOUNTED_MODE_BITS: u32 = 0o040;
 
 /// The secrets of a file: one, or two during a rotation. The first one is used, and both
 /// are accepted. The `Debug` form does not show them, and there is no `Display`.
@@ -60,23 +55,6 @@ impl SecretFile {
     pub fn read(path: PathBuf) -> Result<Self, SecretFileError> {
         let secrets = read(&path)?;
         Ok(Self { path, secrets })
-    }
-
-    /// Reads the file. If there is none, this writes one with a new secret, and creates its directory.
-    pub fn read_or_create(path: PathBuf) -> Result<Self, SecretFileError> {
-        if let Some(dir) = path.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        }
-        match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
-            Ok(mut file) => {
-                // Each UUID has 122 random bits.
-                writeln!(file, "{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())?;
-                file.sync_all()?;
-            }
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(error.into()),
-        }
-        Self::read(path)
     }
 }
 
@@ -121,9 +99,9 @@ fn read(path: &Path) -> Result<Secrets, SecretFileError> {
     if !metadata.is_file() {
         return Err(SecretFileError::NotAFile);
     }
-    if is_open_to_others(metadata.mode(), metadata.uid(), rustix::process::geteuid().as_raw()) {
-        return Err(SecretFileError::OpenToOthers { mode: metadata.mode() & 0o7777 });
-    }
+    // On Windows, only the agent reads secrets, and it checks their access control list.
+    #[cfg(unix)]
+    unix::check_mode(&metadata)?;
     let mut content = Vec::new();
     file.take(SECRET_FILE_BYTES_MAX).read_to_end(&mut content)?;
     let lines = content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
@@ -141,16 +119,11 @@ fn read(path: &Path) -> Result<Secrets, SecretFileError> {
     Ok(Secrets(secrets.into_iter().map(|(_, secret)| secret.into()).collect()))
 }
 
-fn is_open_to_others(mode: u32, owner: u32, me: u32) -> bool {
-    let others = mode & OTHERS_MODE_BITS;
-    let is_mounted = owner == 0 && me != 0 && others == MOUNTED_MODE_BITS;
-    others != 0 && !is_mounted
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
+    use super::unix::is_open_to_others;
     use super::*;
 
     fn read_with(content: &[u8], mode: u32) -> Result<Secrets, SecretFileError> {

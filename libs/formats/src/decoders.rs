@@ -38,7 +38,7 @@ pub use json::JsonResponse;
 pub use notes::{DataPointCount, DecodeNotes, Warnings};
 pub use otlp::response::{ExportResponse, GRPC_EXPORT_PATH, unframe};
 pub use points::{DecodeError, Point, PointValue, Points, SkippedItems, Temporality};
-pub use settings::{HaPairs, IngestSettings, duration};
+pub use settings::{AdaptiveSampling, HaPairs, IngestSettings, duration};
 pub use statsd::{Statsd, StatsdDialect};
 pub use text::ExpositionFormat;
 pub use timestamps::WrongUnit;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use saturn_model::Matcher;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +78,22 @@ pub struct HeartbeatResponse {
     /// The tags that the agent adds to its samples. With `None`, it keeps those that it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_tags: Option<BTreeMap<String, String>>,
+    /// How the agent may leave out steady samples. With `None`, it sends all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sampling: Option<SamplingPolicy>,
+}
+
+/// The bounds of adaptive sampling for an agent.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SamplingPolicy {
+    /// By which share of a gauge's value the last sample may differ from it.
+    pub tolerance: f64,
+    /// How far the tenant's queries and aggregation rules look back for a sample.
+    pub lookback_ms: i64,
+    /// Metrics whose name matches any of these keep all samples.
+    #[schemars(with = "Vec<BTreeMap<String, String>>")]
+    pub except_metrics: Vec<Matcher>,
 }
 
 /// A version of a remote configuration.

@@ -3,6 +3,7 @@
 //! - [`prometheus`]: remote write, remote read, and the other formats that Prometheus defines.
 //! - [`decoders`]: OTLP, InfluxDB, StatsD and all other ingestion protocols.
 //! - [`collection`]: the compact format that agents spool and send. [`fleet`]: their heartbeats.
+//! - [`sampling`]: the steady samples that agents leave out.
 //! - [`deltas`]: the detection of repeated deltas.
 //! - [`listen`]: the addresses on which the server and the agent accept them.
 //! - [`snappy`]: block decompression that checks the claimed size before it allocates.
@@ -18,6 +19,7 @@ pub mod json;
 pub mod kubernetes;
 pub mod listen;
 pub mod prometheus;
+pub mod sampling;
 pub mod snappy;
 pub mod text_file;
 pub mod yaml;

@@ -208,7 +208,12 @@ pub(crate) async fn store_ingest(
     text: &str,
     expiry: Expiry,
 ) -> Result<(), ApiError> {
-    let (_, rules) = parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
+    let (settings, rules) = parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
+    // A node that does not know a key would reject all writes of the tenant.
+    if settings.adaptive_sampling.is_some() || !settings.metric_aliases.is_empty() {
+        let what = "cannot use adaptive_sampling or metric_aliases";
+        serving.cluster.require_version(saturn_ring::SAFE_DEFAULTS_VERSION, what)?;
+    }
     if let Some(interval_ms) = rules.all().iter().map(|rule| rule.interval_ms).min() {
         let for_all =
             || ApiError::bad_data("aggregation rules cannot be set for all tenants: name one tenant");

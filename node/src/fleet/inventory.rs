@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::listing::Listing;
 use super::partitions::{PartitionRequest, PartitionStatus, Partitions};
-use super::rollout::{Rollout, RolloutSpec, Version};
+use super::rollout::{Rollout, RolloutSpec, Version, selects};
 use super::series;
 
 const FORGOTTEN_AFTER_MS: i64 = 7 * 86_400_000;
@@ -320,6 +320,10 @@ impl Inventory {
         self.changed.extend(before.keys().chain(self.configs.keys()).map(|name| format!("configs/{name}")));
     }
 
+    pub(crate) fn is_selected(&self, name: &str, selector: &Pairs) -> bool {
+        self.agents.get(name).is_some_and(|agent| selects(selector, &agent.report))
+    }
+
     fn reports(&self) -> impl Iterator<Item = &AgentReport> {
         self.agents.values().map(|agent| &*agent.report)
     }
@@ -339,7 +343,7 @@ impl Inventory {
     ) -> Result<HeartbeatResponse, InventoryError> {
         if heartbeat.retires {
             self.retire(&heartbeat.name);
-            return Ok(HeartbeatResponse { now_ms, offer: None, host_tags: None });
+            return Ok(HeartbeatResponse { now_ms, offer: None, host_tags: None, sampling: None });
         }
         let known = self.agents.get(&heartbeat.name);
         if known.is_none() && !self.partitions.has_room(self.agents.len() as u64, agents_max) {
@@ -366,7 +370,7 @@ impl Inventory {
         }
 
         let host_tags = Some(report.tags.clone());
-        self.put(report).map(|()| HeartbeatResponse { now_ms, offer, host_tags })
+        self.put(report).map(|()| HeartbeatResponse { now_ms, offer, host_tags, sampling: None })
     }
 
     fn report(&self, listing: &Listing) -> FleetReport {

@@ -38,6 +38,8 @@ const SAMPLES_PER_WRITE: usize = 2000;
 /// The writes of a large inventory are spread over this time, so that heartbeats do not queue behind them.
 const WRITES_SPREAD_OVER: Duration = Duration::from_secs(4);
 const SERIES_PER_WRITE: usize = 1000;
+/// A tick waits no longer for the SLOs, because it writes the series that show whether hosts are up.
+const SLOS_WITHIN: Duration = Duration::from_secs(1);
 
 fn stored_version(cluster: &Cluster, tenant: &TenantId, leadership: Leadership) -> Result<u64> {
     let key = format!("{FLEETS}{tenant}");
@@ -93,6 +95,7 @@ impl Fleet {
             has_written: false,
             phase: leadership.shard.0,
             bridged: None,
+            slo_inputs: None,
         })
     }
 
@@ -151,8 +154,15 @@ impl Fleet {
             return Ok(Err(InventoryError::OverLimit(error.to_string())));
         }
 
+        let name = request.agent().unwrap_or_default().to_owned();
         let mut response = fleet.inventory.handle(request, limits.hosts_max, self.node.clock.now_ms());
-        if let Ok(FleetResponse::Heartbeat(HeartbeatResponse { host_tags, .. })) = &mut response {
+        if let Ok(FleetResponse::Heartbeat(HeartbeatResponse { host_tags, sampling, .. })) = &mut response {
+            let policy =
+                self.ingest.sampling_policy(tenant, |selector| fleet.inventory.is_selected(&name, selector));
+            *sampling = policy.zip(fleet.slo_inputs.as_deref()).map(|(mut policy, slo_inputs)| {
+                policy.except_metrics.extend_from_slice(slo_inputs);
+                policy
+            });
             *host_tags = host_tags.take().and_then(|tags| self.chosen_tags(tenant, tags));
         }
         Ok(response)
@@ -229,11 +239,26 @@ impl Fleet {
             }
             fleet.keep();
         }
+        self.refresh_slo_inputs(tenant, leadership).await;
         if is_primary {
             self.coordinate(serving, tenant, leadership).await?;
         }
         // Samples over a limit of the tenant are counted as rejected. The task has not failed.
         outcome.or_else(|error| if error.is_retryable() { Err(error.into()) } else { Ok(()) })
+    }
+
+    /// SLOs count samples, so adaptive sampling must leave their input complete. The last list stays after a failure.
+    async fn refresh_slo_inputs(&self, tenant: &TenantId, leadership: Leadership) {
+        let mut inputs = None;
+        if self.ingest.sampling_policy(tenant, |_| false).is_some() {
+            let reading = tokio::time::timeout(SLOS_WITHIN, self.alerting.slo_input_metrics(tenant));
+            let Ok(Ok(read)) = reading.await else { return };
+            inputs = Some(read);
+        }
+        if let Some(mut fleet) = self.loaded.lock_loaded(leadership, tenant.clone()).await {
+            fleet.slo_inputs = inputs;
+            fleet.keep();
+        }
     }
 
     /// Maintains the fleets of the shards that this node leads, including those whose agents are all silent.

@@ -11,7 +11,9 @@ pub(super) fn check(package: &Package, test_support: &Package) -> Vec<String> {
     let mut problems = Vec::new();
     for dependency in &package.dependencies {
         let is_listed = test_support.dependencies.iter().any(|listed| covers(listed, dependency));
-        if dependency.path.is_none() && !is_listed {
+        let is_for_windows =
+            dependency.target.as_ref().is_some_and(|target| target.to_string() == "cfg(windows)");
+        if dependency.path.is_none() && !is_listed && !is_for_windows {
             problems
                 .push(format!("add {} with its features to libs/test-support/Cargo.toml", dependency.name));
         }

@@ -5,14 +5,11 @@ use std::path::Path;
 
 use anyhow::ensure;
 
-use super::files::Roots;
 use crate::exposition::{Exposition, ParseOptions};
 use crate::health::Health;
+use crate::platform::host::{PREFIX, Roots, textfile_directories};
 use crate::{clock, fs_util};
 
-/// The directories that node_exporter packages use.
-const DEFAULT_DIRECTORIES: [&str; 2] =
-    ["var/lib/prometheus/node-exporter", "var/lib/node_exporter/textfile_collector"];
 const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// The metrics of all text files, cached until one of the files changes.
@@ -37,10 +34,7 @@ fn read(path: &Path, size: u64) -> anyhow::Result<Exposition> {
 
 impl Textfiles {
     pub(super) fn new(pattern: Option<&str>, roots: &Roots) -> Self {
-        let defaults = DEFAULT_DIRECTORIES
-            .iter()
-            .map(|directory| roots.path(directory))
-            .filter(|directory| directory.is_dir());
+        let defaults = textfile_directories(roots).into_iter().filter(|directory| directory.is_dir());
         let patterns = pattern.map_or_else(
             || defaults.map(|directory| directory.display().to_string()).collect(),
             |pattern| vec![pattern.to_owned()],
@@ -86,7 +80,7 @@ impl Textfiles {
                 Ok(metrics) => {
                     self.metrics.append(&metrics);
                     self.metrics.put(
-                        &["node_textfile_mtime_seconds"],
+                        &[PREFIX, "textfile_mtime_seconds"],
                         &[("file", path)],
                         (time_ms / 1000) as f64,
                     );
@@ -94,7 +88,7 @@ impl Textfiles {
                 Err(error) => outcome = Err(error.context(path.clone())),
             }
         }
-        self.metrics.put(&["node_textfile_scrape_error"], &[], f64::from(outcome.is_err()));
+        self.metrics.put(&[PREFIX, "textfile_scrape_error"], &[], f64::from(outcome.is_err()));
         self.seen = health.record("textfile collector", outcome).map(|()| files);
     }
 }

@@ -236,16 +236,7 @@ impl Gateway {
                     .map(|body| body.with_trailers(async { Some(Ok(trailers)) }).boxed())
             }
             HEARTBEAT_PATH => {
-                let cluster = self
-                    .source
-                    .output
-                    .cluster()
-                    .ok_or_else(|| unavailable("the gateway has no agent.endpoints"))?;
-                response(
-                    StatusCode::OK,
-                    "application/json",
-                    cluster.post_json(HEARTBEAT_PATH, &body).await.map_err(unavailable)?.to_string(),
-                )
+                response(StatusCode::OK, "application/json", self.forward_heartbeat(&body).await?)
             }
             _ => {
                 return Err(Rejection(
@@ -254,6 +245,19 @@ impl Gateway {
                 ));
             }
         })
+    }
+
+    async fn forward_heartbeat(&self, body: &[u8]) -> Result<String, Rejection> {
+        let output = &self.source.output;
+        let cluster = output.cluster().ok_or_else(|| unavailable("the gateway has no agent.endpoints"))?;
+        let mut answer = cluster.post_json(HEARTBEAT_PATH, body).await.map_err(unavailable)?;
+
+        // Its own aggregation rules and its other receivers need every sample.
+        let needs_all = !output.config.agent.aggregate.is_empty() || !output.config.remote_write.is_empty();
+        if let Some(policy) = answer.pointer_mut("/data/sampling").filter(|_| needs_all) {
+            policy.take();
+        }
+        Ok(answer.to_string())
     }
 
     async fn store(

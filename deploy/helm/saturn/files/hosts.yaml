@@ -1,4 +1,4 @@
-# Alert rules for hosts, based on the metrics of saturn-agent or node_exporter. Runbooks: docs/alerts.md.
+# Alert rules for hosts, based on the metrics of saturn-agent, node_exporter or windows_exporter. Runbooks: docs/alerts.md.
 #
 # severity: page    services on the host are failing or will fail within hours. Respond immediately.
 #           ticket  no impact yet. Respond on the next working day.
@@ -8,16 +8,16 @@ groups:
     rules:
       # Services are affected.
       - alert: HostDown
-        # Covers jobs that scraped a node_exporter in the last 4 days, so that the alert lasts through a weekend.
+        # Covers jobs that scraped an exporter of host metrics in the last 4 days, so that the alert lasts through a weekend.
         expr: |
           up == 0
             and on (cluster, namespace, job)
-              present_over_time((group by (cluster, namespace, job) (node_exporter_build_info))[4d:5m])
+              present_over_time((group by (cluster, namespace, job) (node_exporter_build_info or windows_exporter_build_info))[4d:5m])
         for: 5m
         labels: {severity: page}
         annotations:
           summary: Host {{ $labels.instance }} is down
-          description: Prometheus has failed to scrape host {{ $labels.instance }} for 5 minutes. The host, its network or node_exporter is down.
+          description: Prometheus has failed to scrape host {{ $labels.instance }} for 5 minutes. The host, its network or its exporter is down.
           runbook_url: docs/alerts.md#hostdown
 
       - alert: HostSilent
@@ -40,11 +40,16 @@ groups:
               and predict_linear(node_filesystem_avail_bytes[4h], 4 * 3600) < 0
           )
             and node_filesystem_readonly == 0
+          or
+          windows_logical_disk_free_bytes{volume!~"HarddiskVolume.*"} / windows_logical_disk_size_bytes < 0.01
+          or
+          windows_logical_disk_free_bytes{volume!~"HarddiskVolume.*"} / windows_logical_disk_size_bytes < 0.1
+            and predict_linear(windows_logical_disk_free_bytes[4h], 4 * 3600) < 0
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} is full or will be full within 4 hours"
-          description: File system {{ $labels.mountpoint }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} free space. Writes to it fail when it is full.
+          summary: "{{ $labels.mountpoint }}{{ $labels.volume }} on {{ $labels.instance }} is full or will be full within 4 hours"
+          description: File system {{ $labels.mountpoint }}{{ $labels.volume }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} free space. Writes to it fail when it is full.
           runbook_url: docs/alerts.md#hostdiskfull
 
       - alert: HostDiskReadOnly
@@ -78,11 +83,16 @@ groups:
               and predict_linear(node_filesystem_avail_bytes[1d], 2 * 86400) < 0
           )
             and node_filesystem_readonly == 0
+          or
+          windows_logical_disk_free_bytes{volume!~"HarddiskVolume.*"} / windows_logical_disk_size_bytes < 0.05
+          or
+          windows_logical_disk_free_bytes{volume!~"HarddiskVolume.*"} / windows_logical_disk_size_bytes < 0.3
+            and predict_linear(windows_logical_disk_free_bytes[1d], 2 * 86400) < 0
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} is almost full or will be full within 2 days"
-          description: File system {{ $labels.mountpoint }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} free space.
+          summary: "{{ $labels.mountpoint }}{{ $labels.volume }} on {{ $labels.instance }} is almost full or will be full within 2 days"
+          description: File system {{ $labels.mountpoint }}{{ $labels.volume }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} free space.
           runbook_url: docs/alerts.md#hostdiskfillsup
 
       - alert: HostInodesShort
@@ -101,6 +111,8 @@ groups:
         expr: |
           node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes < 0.05
             unless rate(node_pressure_memory_waiting_seconds_total[15m]) < 0.01
+          or
+          windows_memory_available_bytes / windows_memory_physical_total_bytes < 0.05
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -173,12 +185,18 @@ groups:
           runbook_url: docs/alerts.md#hostclockwrong
 
       - alert: HostServiceFailed
-        expr: node_systemd_unit_state{state="failed"} == 1
+        # On Windows, services with a delayed or triggered start stop by themselves when they are idle.
+        expr: |
+          node_systemd_unit_state{state="failed"} == 1
+          or
+          label_replace(windows_service_state{state="stopped"} == 1, "name", "$1", "service", "(.+)")
+            and ignoring (state, start_mode, name) windows_service_start_mode{start_mode="auto"} == 1
+            and on (cluster, namespace, job, instance, service) windows_service_info{delayed_start="false", trigger_start="false"}
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.name }} on {{ $labels.instance }} has failed"
-          description: The systemd unit {{ $labels.name }} on host {{ $labels.instance }} has been in the failed state for 15 minutes.
+          description: The service {{ $labels.name }} on host {{ $labels.instance }} has been down for 15 minutes.
           runbook_url: docs/alerts.md#hostservicefailed
 
       - alert: HostAgentLosesSamples
@@ -203,11 +221,14 @@ groups:
         expr: |
           (rate(node_network_receive_errs_total{device!~"(tap|tun|veth|wg).*"}[10m]) + rate(node_network_transmit_errs_total[10m]))
             / (rate(node_network_receive_packets_total[10m]) + rate(node_network_transmit_packets_total[10m])) > 0.01
+          or
+          (rate(windows_net_packets_received_errors_total[10m]) + rate(windows_net_packets_outbound_errors_total[10m]))
+            / (rate(windows_net_packets_received_total[10m]) + rate(windows_net_packets_sent_total[10m])) > 0.01
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: Network interface {{ $labels.device }} on {{ $labels.instance }} has errors
-          description: Interface {{ $labels.device }} on host {{ $labels.instance }} has had a high packet error rate for an hour, currently {{ $value | humanizePercentage }}. Connections are slow.
+          summary: Network interface {{ $labels.device }}{{ $labels.nic }} on {{ $labels.instance }} has errors
+          description: Interface {{ $labels.device }}{{ $labels.nic }} on host {{ $labels.instance }} has had a high packet error rate for an hour, currently {{ $value | humanizePercentage }}. Connections are slow.
           runbook_url: docs/alerts.md#hostnetworkerrors
 
       - alert: HostRaidDegraded
@@ -246,6 +267,9 @@ groups:
         expr: |
           node_boot_time_seconds > time() - 3600
             and node_boot_time_seconds offset 1h
+          or
+          windows_system_boot_time_timestamp > time() - 3600
+            and windows_system_boot_time_timestamp offset 1h
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }} has rebooted"

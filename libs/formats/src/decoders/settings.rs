@@ -1,8 +1,9 @@
 //! A tenant's ingest settings. The keys are those of Prometheus where it has them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use saturn_model::{METRIC_NAME, MetricAliases};
+use saturn_model::{METRIC_NAME, MatchOp, Matcher, MetricAliases};
 use serde::{Deserialize, Deserializer};
 use smart_default::SmartDefault;
 
@@ -36,6 +37,8 @@ const RECOMMENDED: [&str; 19] = [
 const REPLICA_LABELS_MAX: usize = 8;
 /// Maximum length of `host_tags`. Each becomes a label of all series of a host.
 const HOST_TAGS_MAX: usize = 8;
+/// Beyond this, a tolerance is more likely a percentage without its sign.
+const TOLERANCE_MAX: f64 = 0.2;
 /// Labels that identify a target, or that have a meaning in PromQL.
 const RESERVED_LABELS: [&str; 4] = ["instance", "job", "le", "quantile"];
 
@@ -55,6 +58,8 @@ pub struct IngestSettings {
     /// The fleet tags that agents add to their samples.
     #[serde(deserialize_with = "host_tags")]
     pub host_tags: Vec<String>,
+    /// Whether agents leave out steady samples.
+    pub adaptive_sampling: Option<AdaptiveSampling>,
     /// The aggregation rules need a PromQL parser, so the ruler reads them.
     #[serde(rename = "aggregation")]
     _aggregation: serde::de::IgnoredAny,
@@ -155,6 +160,51 @@ fn host_tags<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error
         }
     }
     Ok(names)
+}
+
+/// The settings of adaptive sampling, which the tenant's agents get with their heartbeats.
+#[derive(Debug, Deserialize, SmartDefault)]
+#[serde(default, deny_unknown_fields)]
+pub struct AdaptiveSampling {
+    /// With false, a tenant opts out of the settings for all tenants.
+    #[default(true)]
+    pub enabled: bool,
+    /// By which share of a gauge's value the last sample may differ from it.
+    #[serde(deserialize_with = "tolerance")]
+    pub tolerance: f64,
+    /// Hosts that match any of these fleet selectors send all samples.
+    pub except_hosts: Vec<BTreeMap<String, String>>,
+    /// Metrics whose name matches any of these keep all samples.
+    #[serde(deserialize_with = "name_patterns")]
+    pub except_metrics: Vec<Matcher>,
+}
+
+fn tolerance<'de, D: Deserializer<'de>>(from: D) -> Result<f64, D::Error> {
+    let text = String::deserialize(from)?;
+    let (number, whole) = text.strip_suffix('%').map_or((&text[..], 1.0), |percent| (percent, 100.0));
+    let share = number.trim().parse::<f64>().map(|number| number / whole);
+    share.ok().filter(|share| (0.0..=TOLERANCE_MAX).contains(share)).ok_or_else(|| {
+        serde::de::Error::custom(format!(
+            "invalid tolerance {text:?}: expected 0% to {}%",
+            100.0 * TOLERANCE_MAX
+        ))
+    })
+}
+
+fn name_patterns<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Matcher>, D::Error> {
+    let matcher = |pattern: &String| {
+        if pattern.contains('=') {
+            return Err(format!(
+                "invalid metric {pattern:?}: expected a name or a regular expression, without labels"
+            ));
+        }
+        Matcher::new(METRIC_NAME, MatchOp::Regex, pattern).map_err(|error| error.to_string())
+    };
+    Vec::<String>::deserialize(from)?
+        .iter()
+        .map(matcher)
+        .collect::<Result<_, _>>()
+        .map_err(serde::de::Error::custom)
 }
 
 /// Deserialises a duration of one second to one hour, such as `30s`.

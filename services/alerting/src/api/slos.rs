@@ -11,7 +11,7 @@ use saturn_api::{
     ApiError, AuditNote, Caller, Charge, Params, Precondition, Resource, Tenant, TextBody, Warnings,
     success_of,
 };
-use saturn_model::{Labels, METRIC_NAME, TenantId, TimestampMs, work};
+use saturn_model::{Labels, METRIC_NAME, Matcher, TenantId, TimestampMs, work};
 use saturn_promql::{SampleValue, Value, format_duration};
 use saturn_ruler::rules::{RuleHealth, RuleQueryResult};
 use saturn_ruler::slo::{Measurement, SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
@@ -166,6 +166,17 @@ impl Alerting {
     pub async fn slo_exemplar_queries(&self, tenant: &TenantId) -> Result<Vec<(String, String)>, ApiError> {
         let slos = self.slos(tenant, ReadConsistency::LeaderOrReplica, |_| true).await?;
         Ok(slos.iter().map(|slo| (slo.id(), work::unmetered(|| slo.exemplar_query()))).collect())
+    }
+
+    /// The matchers of the metric names that a tenant's SLOs read, each once.
+    ///
+    /// # Errors
+    ///
+    /// If no replica of the tenant's shard responds.
+    pub async fn slo_input_metrics(&self, tenant: &TenantId) -> Result<Vec<Matcher>, ApiError> {
+        let slos = self.slos(tenant, ReadConsistency::LeaderOrReplica, |_| true).await?;
+        let all = slos.iter().flat_map(|slo| work::unmetered(|| slo.input_metrics()));
+        Ok(BTreeMap::from_iter(all.map(|matcher| (format!("{matcher:?}"), matcher))).into_values().collect())
     }
 
     /// The warnings about ingest rules that remove what the SLI needs.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_model::METRIC_NAME;
+use saturn_model::{METRIC_NAME, MatchOp, Matcher};
 use saturn_promql::{format_duration, parse, quote};
 
 use super::definition::{DataAlert, Slo, StandardAlert};
@@ -66,6 +66,20 @@ impl Slo {
             format!("{{{}}}", Vec::from_iter(matchers).join(","))
         });
         Vec::from_iter(selectors.collect::<BTreeSet<_>>()).join(" or ")
+    }
+
+    /// A matcher of the metric name for each selector of the SLI.
+    pub fn input_metrics(&self) -> Vec<Matcher> {
+        let sli = &self.spec.sli;
+        let of_events = sli.events.iter().flat_map(|events| [&events.error_query, &events.total_query]);
+        let queries = of_events.chain(sli.raw.iter().map(|raw| &raw.error_ratio_query));
+        let name_of =
+            |matchers: &[Matcher]| match matchers.iter().find(|matcher| matcher.name() == METRIC_NAME) {
+                Some(name) => name.clone(),
+                None => Matcher::new(METRIC_NAME, MatchOp::Regex, ".+").expect("the expression is valid"),
+            };
+        let exprs = queries.filter_map(|query| query.parse(MINUTE_MS).ok());
+        exprs.flat_map(|expr| Vec::from_iter(expr.selectors().into_iter().map(name_of))).collect()
     }
 
     fn group_of(&self, rules: Vec<Rule>) -> RuleGroup {

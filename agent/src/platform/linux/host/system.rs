@@ -16,8 +16,12 @@ fn os_release(roots: &Roots) -> Option<BTreeMap<String, String>> {
     )
 }
 
+pub(crate) fn boot_id(roots: &Roots) -> String {
+    roots.read("proc/sys/kernel/random/boot_id").unwrap_or_default()
+}
+
 /// Gathers the host's facts for the fleet inventory.
-pub(crate) fn facts(roots: &Roots) -> BTreeMap<String, String> {
+pub(crate) fn facts(roots: &Roots) -> Vec<(&'static str, String)> {
     let (uname, read) = (rustix::system::uname(), |path| roots.read(path).unwrap_or_default());
     let routes = read("proc/net/fib_trie");
     let local =
@@ -26,8 +30,7 @@ pub(crate) fn facts(roots: &Roots) -> BTreeMap<String, String> {
         .filter_map(|(line, _)| line.rsplit(' ').next())
         .filter(|one| !one.starts_with("127."))
         .collect();
-    let facts = [
-        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+    vec![
         ("os", os_release(roots).and_then(|mut os| os.remove("pretty_name")).unwrap_or_default()),
         ("kernel", uname.release().to_string_lossy().into_owned()),
         ("arch", uname.machine().to_string_lossy().into_owned()),
@@ -36,12 +39,7 @@ pub(crate) fn facts(roots: &Roots) -> BTreeMap<String, String> {
         ("boot_time", field(&read("proc/stat"), "btime").unwrap_or_default().to_string()),
         ("addresses", addresses.into_iter().take(8).collect::<Vec<_>>().join(" ")),
         ("cloud_instance", read("var/lib/cloud/data/instance-id")),
-    ];
-    facts
-        .into_iter()
-        .filter(|(_, value)| !value.is_empty())
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect()
+    ]
 }
 
 pub(super) fn os(files: &FileCache, metrics: &mut Exposition) -> Option<()> {

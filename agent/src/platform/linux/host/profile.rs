@@ -32,7 +32,7 @@ const ONLY_FULL: &str = "\
     nf_conntrack_stat_* time_clocksource_* timex_pps_*";
 
 /// The smallest profile that includes a metric.
-pub(super) fn of(metric: &str) -> Profile {
+pub(crate) fn of(metric: &str) -> Profile {
     let Some(name) = metric.strip_prefix("node_") else { return Profile::Small };
     let is_in = |list: &str| {
         list.split(' ').any(|one| one.strip_suffix('*').map_or(one == name, |start| name.starts_with(start)))
