@@ -14,7 +14,7 @@
 //!
 //! - `upload.rs`: the archiving rounds of a shard's leader. `planning.rs` finds outdated objects,
 //!   `object_upload.rs` writes an object, `parquet_export.rs` writes the Parquet tables of a day,
-//!   `storage_class.rs` moves old days to a cheaper class, and `cleanup.rs` removes expired and replaced objects.
+//!   `old_days.rs` moves old days to a cheaper class, and `cleanup.rs` removes expired and replaced objects.
 //! - [`ArchiveView`] (`view.rs`): the archive's index and objects, for a node's storage engine.
 //! - [`merge`] and [`restore`]: the steps of a restore. [`Catalogues`] (`catalogue.rs`) finds its starting point.
 //! - [`Owner`] (`ownership.rs`): the cluster that writes to the bucket.
@@ -36,6 +36,7 @@ pub mod merge;
 mod object;
 mod object_upload;
 mod offline;
+mod old_days;
 mod ownership;
 mod parquet_export;
 mod parquet_writer;
