@@ -230,11 +230,8 @@ impl Config {
             .flat_map(http::HttpConfig::secret_files)
         {
             if files::is_hidden(file).is_ok_and(|is_hidden| !is_hidden) {
-                tracing::warn!(
-                                   file = %file.display(),
-                                   "secret file is accessible to other users; {}",
-                files::HOW_TO_HIDE
-                               );
+                let remedy = files::HOW_TO_HIDE;
+                tracing::warn!(file = %file.display(), "secret file is accessible to other users; {remedy}");
             }
         }
     }
