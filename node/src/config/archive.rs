@@ -42,7 +42,9 @@ impl ArchiveConfig {
             (ARCHIVE_STORAGE_CLASS_AFTER, ARCHIVE_STORAGE_CLASS),
         ];
         for (flag, needed) in needs {
-            if raw.explicit(flag).is_some() && raw.explicit(needed).is_none() {
+            // A saved copy of the effective settings has every default.
+            let is_changed = raw.explicit(flag).is_some_and(|value| value.text != value.setting.default);
+            if is_changed && raw.explicit(needed).is_none() {
                 let text = format!("--{flag} has no effect without --{needed}: set both, or neither");
                 return Err(ConfigError::Conflict(text));
             }
